@@ -319,16 +319,20 @@ class ListOffsetsRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., queries: _Optional[_Iterable[_Union[OffsetQuery, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., min_raft_index: _Optional[int] = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
 
 class OffsetQuery(_message.Message):
-    __slots__ = ("partition", "earliest", "latest", "append_time_ms")
+    __slots__ = ("partition", "earliest", "latest", "append_time_ms", "last_records", "before")
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     EARLIEST_FIELD_NUMBER: _ClassVar[int]
     LATEST_FIELD_NUMBER: _ClassVar[int]
     APPEND_TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    LAST_RECORDS_FIELD_NUMBER: _ClassVar[int]
+    BEFORE_FIELD_NUMBER: _ClassVar[int]
     partition: int
     earliest: bool
     latest: bool
     append_time_ms: int
-    def __init__(self, partition: _Optional[int] = ..., earliest: bool = ..., latest: bool = ..., append_time_ms: _Optional[int] = ...) -> None: ...
+    last_records: int
+    before: int
+    def __init__(self, partition: _Optional[int] = ..., earliest: bool = ..., latest: bool = ..., append_time_ms: _Optional[int] = ..., last_records: _Optional[int] = ..., before: _Optional[int] = ...) -> None: ...
 
 class ListOffsetsResponse(_message.Message):
     __slots__ = ("answers", "applied_index", "token", "partitions")
@@ -343,33 +347,37 @@ class ListOffsetsResponse(_message.Message):
     def __init__(self, answers: _Optional[_Iterable[_Union[OffsetAnswer, _Mapping]]] = ..., applied_index: _Optional[int] = ..., token: _Optional[bytes] = ..., partitions: _Optional[int] = ...) -> None: ...
 
 class OffsetAnswer(_message.Message):
-    __slots__ = ("partition", "offset", "append_time_ms")
+    __slots__ = ("partition", "offset", "append_time_ms", "uncounted")
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     APPEND_TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    UNCOUNTED_FIELD_NUMBER: _ClassVar[int]
     partition: int
     offset: int
     append_time_ms: int
-    def __init__(self, partition: _Optional[int] = ..., offset: _Optional[int] = ..., append_time_ms: _Optional[int] = ...) -> None: ...
+    uncounted: int
+    def __init__(self, partition: _Optional[int] = ..., offset: _Optional[int] = ..., append_time_ms: _Optional[int] = ..., uncounted: _Optional[int] = ...) -> None: ...
 
 class OpenProducerRequest(_message.Message):
-    __slots__ = ("producer_id", "name", "raft_group", "opener", "again", "kafka")
+    __slots__ = ("producer_id", "name", "raft_group", "opener", "again", "kafka", "in_doubt")
     PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     RAFT_GROUP_FIELD_NUMBER: _ClassVar[int]
     OPENER_FIELD_NUMBER: _ClassVar[int]
     AGAIN_FIELD_NUMBER: _ClassVar[int]
     KAFKA_FIELD_NUMBER: _ClassVar[int]
+    IN_DOUBT_FIELD_NUMBER: _ClassVar[int]
     producer_id: int
     name: str
     raft_group: int
     opener: int
     again: bool
     kafka: bool
-    def __init__(self, producer_id: _Optional[int] = ..., name: _Optional[str] = ..., raft_group: _Optional[int] = ..., opener: _Optional[int] = ..., again: bool = ..., kafka: bool = ...) -> None: ...
+    in_doubt: _containers.RepeatedCompositeFieldContainer[TopicBatch]
+    def __init__(self, producer_id: _Optional[int] = ..., name: _Optional[str] = ..., raft_group: _Optional[int] = ..., opener: _Optional[int] = ..., again: bool = ..., kafka: bool = ..., in_doubt: _Optional[_Iterable[_Union[TopicBatch, _Mapping]]] = ...) -> None: ...
 
 class OpenProducerResponse(_message.Message):
-    __slots__ = ("producer_id", "epoch", "raft_index", "last_epoch", "last_number", "mark", "raft_group", "last_token")
+    __slots__ = ("producer_id", "epoch", "raft_index", "last_epoch", "last_number", "mark", "raft_group", "last_token", "last_result")
     PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -378,6 +386,7 @@ class OpenProducerResponse(_message.Message):
     MARK_FIELD_NUMBER: _ClassVar[int]
     RAFT_GROUP_FIELD_NUMBER: _ClassVar[int]
     LAST_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    LAST_RESULT_FIELD_NUMBER: _ClassVar[int]
     producer_id: int
     epoch: int
     raft_index: int
@@ -386,7 +395,8 @@ class OpenProducerResponse(_message.Message):
     mark: int
     raft_group: int
     last_token: bytes
-    def __init__(self, producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., raft_index: _Optional[int] = ..., last_epoch: _Optional[int] = ..., last_number: _Optional[int] = ..., mark: _Optional[int] = ..., raft_group: _Optional[int] = ..., last_token: _Optional[bytes] = ...) -> None: ...
+    last_result: TransactResponse
+    def __init__(self, producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., raft_index: _Optional[int] = ..., last_epoch: _Optional[int] = ..., last_number: _Optional[int] = ..., mark: _Optional[int] = ..., raft_group: _Optional[int] = ..., last_token: _Optional[bytes] = ..., last_result: _Optional[_Union[TransactResponse, _Mapping]] = ...) -> None: ...
 
 class CreateTopicRequest(_message.Message):
     __slots__ = ("name", "partitions", "settings")
@@ -399,14 +409,16 @@ class CreateTopicRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., partitions: _Optional[int] = ..., settings: _Optional[_Union[_entry_pb2.TopicSettings, _Mapping]] = ...) -> None: ...
 
 class ConfigureTopicRequest(_message.Message):
-    __slots__ = ("name", "settings", "undo_compaction")
+    __slots__ = ("name", "settings", "undo_compaction", "topic_id")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     UNDO_COMPACTION_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     name: str
     settings: _entry_pb2.TopicSettings
     undo_compaction: bool
-    def __init__(self, name: _Optional[str] = ..., settings: _Optional[_Union[_entry_pb2.TopicSettings, _Mapping]] = ..., undo_compaction: bool = ...) -> None: ...
+    topic_id: int
+    def __init__(self, name: _Optional[str] = ..., settings: _Optional[_Union[_entry_pb2.TopicSettings, _Mapping]] = ..., undo_compaction: bool = ..., topic_id: _Optional[int] = ...) -> None: ...
 
 class AddPartitionsRequest(_message.Message):
     __slots__ = ("name", "partitions", "force")
@@ -419,20 +431,24 @@ class AddPartitionsRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., partitions: _Optional[int] = ..., force: bool = ...) -> None: ...
 
 class TrimTopicRequest(_message.Message):
-    __slots__ = ("name", "starts")
+    __slots__ = ("name", "starts", "topic_id")
     NAME_FIELD_NUMBER: _ClassVar[int]
     STARTS_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     name: str
     starts: _containers.RepeatedCompositeFieldContainer[PartitionOffset]
-    def __init__(self, name: _Optional[str] = ..., starts: _Optional[_Iterable[_Union[PartitionOffset, _Mapping]]] = ...) -> None: ...
+    topic_id: int
+    def __init__(self, name: _Optional[str] = ..., starts: _Optional[_Iterable[_Union[PartitionOffset, _Mapping]]] = ..., topic_id: _Optional[int] = ...) -> None: ...
 
 class RedactRequest(_message.Message):
-    __slots__ = ("name", "records")
+    __slots__ = ("name", "records", "topic_id")
     NAME_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     name: str
     records: _containers.RepeatedCompositeFieldContainer[PartitionOffset]
-    def __init__(self, name: _Optional[str] = ..., records: _Optional[_Iterable[_Union[PartitionOffset, _Mapping]]] = ...) -> None: ...
+    topic_id: int
+    def __init__(self, name: _Optional[str] = ..., records: _Optional[_Iterable[_Union[PartitionOffset, _Mapping]]] = ..., topic_id: _Optional[int] = ...) -> None: ...
 
 class PartitionOffset(_message.Message):
     __slots__ = ("partition", "offset")
@@ -443,10 +459,12 @@ class PartitionOffset(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class DeleteTopicRequest(_message.Message):
-    __slots__ = ("name",)
+    __slots__ = ("name", "topic_id")
     NAME_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     name: str
-    def __init__(self, name: _Optional[str] = ...) -> None: ...
+    topic_id: int
+    def __init__(self, name: _Optional[str] = ..., topic_id: _Optional[int] = ...) -> None: ...
 
 class DescribeTopicRequest(_message.Message):
     __slots__ = ("name", "min_raft_index", "consistency", "after", "require_current")

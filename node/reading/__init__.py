@@ -16,6 +16,7 @@ What it returns:
     coalescing.py      reads a run of small batches as one
     conversion.py      converts batches for readers that need another form
     lookups.py         offsets by time, and the sizes of partitions
+    last_records.py    the offset at which a partition's last N records begin
     traffic.py         counts each topic's traffic
 
 Records in tiered storage:

@@ -94,10 +94,15 @@ class Reader:
             self._loading[key].add_done_callback(lambda _: self._loading.pop(key))
         return self._loading[key]
 
-    def topic(self, name: str) -> Topic:
-        """Return the topic. Raises Refusal: BAD_NAME, UNKNOWN_TOPIC."""
+    def topic(self, name: str, topic_id: int = 0) -> Topic:
+        """Return the topic with this name and id. An id of 0 matches any.
+
+        Raises Refusal: BAD_NAME, UNKNOWN_TOPIC, TOPIC_REPLACED.
+        """
         topic = self._machine.topics.named(name)
         if topic is not None:
+            if topic_id:
+                self.check_layout(topic, topic_id)
             return topic
         bad_name = check_name(name)
         if bad_name is not None:
@@ -105,13 +110,8 @@ class Reader:
         raise Refusal(Reason.UNKNOWN_TOPIC, f"topic {name} does not exist", topic=name)
 
     def place(self, name: str, partition: int, topic_id: int = 0) -> TopicPartition:
-        """Return the partition of the topic with this name and id. An id of 0 matches any.
-
-        Raises Refusal: BAD_NAME, UNKNOWN_TOPIC, TOPIC_REPLACED, UNKNOWN_PARTITION.
-        """
-        topic = self.topic(name)
-        if topic_id:
-            self.check_layout(topic, topic_id)
+        """Return a partition of a topic. Raises Refusal: as `topic` does, or UNKNOWN_PARTITION."""
+        topic = self.topic(name, topic_id)
         if partition >= len(topic.partitions):
             raise Refusal.of(unknown_partition(topic, partition))
         return TopicPartition(topic, partition)
@@ -194,6 +194,14 @@ class Reader:
             self._select, place, offset, _ANY_BYTES, isolation, on_lost=ignore_lost, with_bodies=False
         )
         return await self.look_up(lookup, waits=False)
+
+    async def select_window(self, place: TopicPartition, window: range) -> Selection:
+        """Like `select_rows` from the window's start, but it waits for the indexes of remote files.
+
+        It includes open and aborted transactions, and may end before or after the window's end.
+        """
+        limits = _ANY_BYTES, Isolation.UNCOMMITTED, min(len(window), MAX_BATCHES), ignore_lost
+        return await self.look_up(partial(self._select, place, window.start, *limits, with_bodies=False))
 
     def select_now(
         self,

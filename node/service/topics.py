@@ -89,7 +89,7 @@ class TopicService:
             changed = entry_pb2.ConfigureTopic(topic_id=topic.topic_id, settings=request.settings)
             return entry_pb2.Operation(configure_topic=changed)
 
-        return await self._change(Method.CONFIGURE_TOPIC, request.name, raw, call, change)
+        return await self._change(Method.CONFIGURE_TOPIC, request.name, raw, call, change, request.topic_id)
 
     @handles(Method.ADD_PARTITIONS)
     async def add_partitions(self, raw: bytes, call: Call) -> bytes:
@@ -118,7 +118,7 @@ class TopicService:
             start = entry_pb2.TopicStart(topic_id=topic.topic_id, start_offsets=starts)
             return entry_pb2.Operation(move_starts=entry_pb2.MoveStarts(topics=[start]))
 
-        return await self._change(Method.TRIM_TOPIC, request.name, raw, call, change)
+        return await self._change(Method.TRIM_TOPIC, request.name, raw, call, change, request.topic_id)
 
     @handles(Method.REDACT)
     async def redact(self, raw: bytes, call: Call) -> bytes:
@@ -130,14 +130,14 @@ class TopicService:
             raise Refusal(Reason.BAD_REQUEST, "specify at least one record to redact")
 
         async def apply(left_s: float) -> bytes:
-            topic = self._reader.topic(request.name)
+            topic = self._reader.topic(request.name, request.topic_id)
             index, level = 0, self._machine.feature_level
             warnings: list[str] = []
             for each in request.records:  # a mistake in one must not leave the others redacted
-                place = self._reader.place(request.name, each.partition)
+                place = self._reader.place(request.name, each.partition, topic.topic_id)
                 self._reader.check_offset(place, max(each.offset, place.partition.start_offset))
             for each in request.records:
-                place = self._reader.place(request.name, each.partition)
+                place = self._reader.place(request.name, each.partition, topic.topic_id)
                 archived = self._machine.archives.topics.get(topic.topic_id)
                 archived_at = archived.raft_index if archived is not None else 0
                 offsets = await offsets_to_redact(
@@ -170,6 +170,7 @@ class TopicService:
         raw: bytes,
         call: Call,
         change: Callable[[Topic], entry_pb2.Operation],
+        topic_id: int = 0,
     ) -> bytes:
         """Replicate the operation that `change` builds for a topic, and return the topic's description."""
         call.caller.require(name)
@@ -180,7 +181,7 @@ class TopicService:
             )
 
         async def apply(left_s: float) -> bytes:
-            topic = self._reader.topic(name)
+            topic = self._reader.topic(name, topic_id)
             committed, _ = await call.writes.propose(self._raft_group, change(topic), left_s)
             return self._answer(self._describe(topic), committed.index)
 
@@ -195,7 +196,7 @@ class TopicService:
             require_changeable(call.caller, self._machine, request.name)
 
         async def apply(left_s: float) -> bytes:
-            topic = self._reader.topic(request.name)
+            topic = self._reader.topic(request.name, request.topic_id)
             described = describe(topic)
             operation = entry_pb2.Operation(delete_topic=entry_pb2.DeleteTopic(topic_id=topic.topic_id))
             committed, deleted = await call.writes.propose(self._raft_group, operation, left_s)

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.yield_budget import YieldBudget
-from quorumlog.node.machine.result import Appended, Refused, Transacted
+from quorumlog.node.machine.result import Appended, ProducerOpened, Refused, Transacted
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import Caller
 from quorumlog.node.service.appending.append_request import BATCH_US, writable_topic
@@ -40,15 +40,40 @@ def stored_transaction(raft_group: RaftGroup, request: service_pb2.TransactReque
     return Transacted(last.time_ms, last.raft_index, duplicate=True)
 
 
+async def last_offsets(
+    raft_group: RaftGroup,
+    caller: Caller,
+    opened: ProducerOpened,
+    batches: Sequence[service_pb2.TopicBatch],
+) -> list[int | None]:
+    """Return each batch's offset in the last transaction of a producer that was just reopened, or None."""
+    assert opened.last is not None, "only a producer with a transaction has its offsets"
+    offsets, budget = [], YieldBudget()
+    for batch in batches:
+        appended = _batch_of(raft_group, caller, batch, opened.producer_id, opened.epoch)
+        is_last = appended is not None and appended.raft_index == opened.last.raft_index
+        offsets.append(appended.base_offset if appended is not None and is_last else None)
+        await budget.spend(BATCH_US)
+    return offsets
+
+
 def _stored_batch(raft_group: RaftGroup, caller: Caller, batch: service_pb2.TopicBatch) -> Appended | None:
     header = batch.header
     if not header.producer_id or batch.is_kafka:
         return None
+    return _batch_of(raft_group, caller, batch, header.producer_id, header.producer_epoch)
+
+
+def _batch_of(
+    raft_group: RaftGroup, caller: Caller, batch: service_pb2.TopicBatch, producer_id: int, epoch: int
+) -> Appended | None:
+    """Find a batch among the recent ones of a producer whose current epoch is `epoch`."""
+    header = batch.header
     try:
         topic = writable_topic(caller, raft_group, batch.topic, batch.partition, batch.topic_id)
     except Refusal:  # the write's own checks report it
         return None
-    producer = raft_group.machine.producers.find(header.producer_id, header.producer_epoch)
+    producer = raft_group.machine.producers.find(producer_id, epoch)
     if isinstance(producer, Refused):
         return None
     stream = producer.streams.get((topic.topic_id, batch.partition))

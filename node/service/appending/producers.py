@@ -10,6 +10,8 @@ from quorumlog.node.machine.result import ProducerOpened
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import WAIT_S
 from quorumlog.node.requests.call import Call, WriteRouter, deadline_of, handles, parse
+from quorumlog.node.service.appending.first_results import last_offsets
+from quorumlog.node.service.appending.transact import check_command_size
 from quorumlog.node.service.authorization import audit_request
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
@@ -30,6 +32,7 @@ class ProducerService:
         request = await parse(service_pb2.OpenProducerRequest, raw)
         if request.raft_group != RAFT_GROUP:
             raise Refusal(Reason.BAD_REQUEST, f"raft_group: expected {RAFT_GROUP}, got {request.raft_group}")
+        check_command_size("in_doubt", len(request.in_doubt), 0)
 
         granted = bool(request.name) and call.caller.require_producer(request.name)
 
@@ -57,6 +60,18 @@ class ProducerService:
             if opened.last is not None:
                 response.last_epoch, response.last_number = opened.last.epoch, opened.last.number
                 response.last_token = token_at(self._machine, opened.last.raft_index)
+            if opened.last is not None and request.in_doubt:
+                caller = call.caller.calling(Method.TRANSACT)
+                offsets = await last_offsets(self._raft_group, caller, opened, request.in_doubt)
+                result = service_pb2.TransactResponse(
+                    results=[service_pb2.TransactResult(base_offset=each) for each in offsets],
+                    token=response.last_token,
+                    raft_term=committed.term,
+                    append_time_ms=opened.last.time_ms,
+                    duplicate=True,
+                    sync_policy=entry_pb2.SyncPolicy.Name(committed.sync_policy),
+                )
+                response.last_result.CopyFrom(result)
             return response.SerializeToString()
 
         return await self._router.submit(Method.OPEN_PRODUCER, raw, call, apply)
