@@ -63,6 +63,7 @@ if TYPE_CHECKING:
         QueueSettings,
     )
     from quorumlog.client.admin.tiering import LostObject, OffsetRange, TieringStatus
+    from quorumlog.client.admin.trims import TrimPlan
     from quorumlog.client.aio import AsyncClient
     from quorumlog.client.arrow.scan import AsyncScan, Scan, Split
     from quorumlog.client.base.access import AccessCheck, Grant, Rights, User
@@ -135,6 +136,7 @@ if TYPE_CHECKING:
     from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
     from quorumlog.client.base.records import Record, RecordBatch
     from quorumlog.client.base.topic_partition import TopicPartition
+    from quorumlog.client.base.unknown_offset import UnknownOffset
     from quorumlog.client.connection.tls import Tls
     from quorumlog.client.consumer.consumer import AsyncConsumer
     from quorumlog.client.consumer.options import Consistency, End
@@ -215,6 +217,8 @@ _HOMES = {
     "producer.outgoing": ("ProducerRecord",),
     "base.topic_partition": ("TopicPartition",),
     "reads.paging": ("RecordPage",),
+    "admin.trims": ("TrimPlan",),
+    "base.unknown_offset": ("UnknownOffset",),
     "base.records": ("Record", "RecordBatch"),
     "consumer.starts": ("Start",),
     "serializers": ("JsonDeserializer", "JsonSerializer", "StringDeserializer", "StringSerializer"),
@@ -358,11 +362,13 @@ __all__ = [
     "TransactionResult",
     "TransactionTooLarge",
     "TransferFailed",
+    "TrimPlan",
     "Unauthenticated",
     "Unavailable",
     "UnknownGroup",
     "UnknownMember",
     "UnknownNode",
+    "UnknownOffset",
     "UnknownOption",
     "UnknownPartition",
     "UnknownProducer",

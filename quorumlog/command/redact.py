@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import time
 from typing import TYPE_CHECKING, Final
 
@@ -17,6 +18,7 @@ from quorumlog.command.shell.parser import Options, command
 from quorumlog.command.terminal.output import print_info, print_result, print_stderr, print_structured
 
 if TYPE_CHECKING:
+    from quorumlog.client.admin.describe import Topic
     from quorumlog.client.aio import AsyncClient
 
 WAIT_S: Final = 10.0
@@ -42,14 +44,21 @@ def redact(options: Options) -> int:
     longer be undone. Exit code 1: a node has not applied the redaction yet, and may still serve the record.
     """
     place = f"{options.topic}/{options.partition} at {options.offset}"
+    asked_about = run(_describe, options) if not options.yes and sys.stdin.isatty() else None
     code = declined(options, f"redacting {place}", f"permanently erase the record {place}")
-    return run(_redact, options) if code is None else code
+    return run(_redact, asked_about, options) if code is None else code
 
 
-async def _redact(options: Options) -> int:
+async def _describe(options: Options) -> Topic:
     async with client_of(options) as client:
-        archived = (await client.describe_topic(options.topic)).archived
-        await client.redact(options.topic, options.partition, options.offset)
+        return await client.describe_topic(options.topic, consistency="linearizable")
+
+
+async def _redact(asked_about: Topic | None, options: Options) -> int:
+    async with client_of(options) as client:
+        topic = asked_about or await client.describe_topic(options.topic, consistency="linearizable")
+        archived = topic.archived
+        await client.redact(options.topic, options.partition, options.offset, topic_id=topic.topic_id)
         late = await _lagging_nodes(client)
     where = {"topic": options.topic, "partition": options.partition, "offset": options.offset}
     if not print_structured({**where, "not_heard": late}, options.output):

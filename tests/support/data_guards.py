@@ -15,9 +15,12 @@ DATA_GUARDS = {
     "unit/backup": "*",
     "unit/embedded": "cleaning* failure redactions rewind",
     "unit/node": (
-        "cleaner compaction copies cursors directory encryption m*_batches outcomes planner retention verify*"
+        "cleaner compaction copies cursors directory encryption last_records m*_batches outcomes planner "
+        "retention verify*"
     ),
-    "unit/client": "core evidence exit_flush histories interruptions leaving outcomes producer",
+    "unit/client": (
+        "core evidence exit_flush histories interruptions leaving outcomes producer slips topic_ids"
+    ),
     "unit/command": "destructive",
     "explore": "kept_seeds",
     "explore/model": "*",

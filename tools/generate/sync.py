@@ -114,6 +114,8 @@ def _class(template: Source, node: ast.ClassDef, twins: list[Source]) -> str:
 
 def _method(name: str, method: Method, twin: Source, written: Method | None, template: Source) -> str:
     """Return a method with the signature and docstring of its twin, and its own body."""
+    if "    @overload" in _decorators(method):
+        return _blocking("\n".join([*_decorators(method), twin.lines(method.lineno, method.end_lineno or 0)]))
     docstring = method.body[0]
     head = _blocking("\n".join([*_decorators(method), twin.lines(method.lineno, docstring.end_lineno or 0)]))
     inner = f"self._{name.lower()}.{method.name}"

@@ -15,13 +15,14 @@ from quorumlog.client.admin.describe_groups import (
     kind_of,
     wire_offsets,
 )
+from quorumlog.client.admin.slips import future_warning, parse_position
 from quorumlog.client.base import arguments, errors
-from quorumlog.client.base.surface import Surface
+from quorumlog.client.base.surface import Surface, warn_caller
 from quorumlog.client.base.topic_partition import Offsets, TopicPartition, parse_partition
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.offsets import freshness, offsets_of
 from quorumlog.client.consumer.options import Consistency
-from quorumlog.client.consumer.starts import Start, parse_start
+from quorumlog.client.consumer.starts import Start
 from quorumlog.client.queue.view import QueuedRecord, QueuePart, QueueView
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import FOR_EVER_MS
@@ -54,7 +55,16 @@ class AsyncGroupAdmin(Surface):
         `to` is a mapping from (topic, partition) to an offset, or any form of a consumer's `start`. The
         latter applies to all partitions of `topics`, by default those of the group. Records that the
         consumers have already received can no longer be committed.
+
+        A negative age, or an offset beyond a partition's end, raises InvalidRequest. A time over a minute
+        ahead skips all records after a FutureWarning; pass "latest" if you mean that.
         """
+        warn_caller(seek_warning(to))
+        return await self._seek_group(name, to, topics)
+
+    async def _seek_group(
+        self, name: str, to: Start | Offsets, topics: Iterable[str] | None
+    ) -> dict[TopicPartition, int]:
         offsets = to if isinstance(to, Mapping) else await self.group_offsets_at(name, to, topics=topics)
         request = arguments.request(service_pb2.SeekGroupRequest, group=name, offsets=wire_offsets(offsets))
         await self._connection.write(request)
@@ -64,10 +74,10 @@ class AsyncGroupAdmin(Surface):
         self, name: str, to: Start, *, topics: Iterable[str] | None = None
     ) -> dict[TopicPartition, int]:
         """Return the offsets that seek_group() would set, without setting them. Raises UnknownGroup."""
+        where = parse_position(to, "to")
         if topics is None:
             group = await self.describe_group(name)
             topics = dict.fromkeys(partition.topic for partition in group.partitions)
-        where = parse_start(to, name="to")
         return {
             TopicPartition(topic, number): offset
             for topic in topics
@@ -182,6 +192,11 @@ class AsyncGroupAdmin(Surface):
         """Delete a group and its offsets. Raises UnknownGroup, or GroupNotEmpty if it has members."""
         request = arguments.request(service_pb2.DeleteGroupRequest, group=name)
         await self._connection.write(request)
+
+
+def seek_warning(to: Start | Offsets) -> str | None:
+    """Return the warning that a caller of seek_group() must get first. Raises UnknownOption."""
+    return None if isinstance(to, Mapping) else future_warning(parse_position(to, "to"), "to")
 
 
 def _summary(each: service_pb2.GroupSummary) -> GroupSummary:

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Literal, overload
 
 from google.protobuf.message import Message
 
 from quorumlog.client.admin.describe import PartitionMeasure, Topic, topic_description
+from quorumlog.client.admin.slips import beyond_warning, future_warning, parse_position
 from quorumlog.client.admin.topic_limits import Cleanup, TopicLimits
+from quorumlog.client.admin.trims import TrimPlan, check_plan, plan_trim, trim_request
 from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.arguments import Duration
-from quorumlog.client.base.surface import Surface
+from quorumlog.client.base.surface import Surface, warn_caller
 from quorumlog.client.connection.connection import Connection
+from quorumlog.client.connection.topic_ids import current_topic
 from quorumlog.client.consumer.offsets import freshness, offsets_of
 from quorumlog.client.consumer.options import Consistency
 from quorumlog.client.consumer.starts import (
@@ -22,7 +25,6 @@ from quorumlog.client.consumer.starts import (
     Moment,
     Start,
     parse_moment,
-    parse_start,
 )
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.deadline import Deadline
@@ -136,10 +138,13 @@ class AsyncTopicAdmin(Surface):
         local_retention: Duration | None = None,
         local_retention_bytes: int | str | None = None,
         config: Mapping[str, Any] | None = None,
+        topic_id: int | None = None,
     ) -> Topic:
         """Change the given settings of a topic; see create_topic(). 0 or "0s" removes a limit.
 
         Records beyond a new limit become unreadable within seconds. Raises UnknownTopic.
+
+        `topic_id`: raise TopicReplaced if the topic has been recreated since it had this id.
         """
         limits = TopicLimits(
             cleanup=cleanup,
@@ -158,6 +163,7 @@ class AsyncTopicAdmin(Surface):
         settings = limits.with_config(config).to_message()
         await self._check_tiering(settings)
         request = arguments.request(service_pb2.ConfigureTopicRequest, name=name, settings=settings)
+        request.topic_id = await self._checked_id(name, topic_id)
         return await self._change_topic(name, request)
 
     async def undo_compaction(self, name: str) -> Topic:
@@ -180,38 +186,81 @@ class AsyncTopicAdmin(Surface):
         )
         return await self._change_topic(name, request)
 
-    async def trim_topic(self, name: str, before: Start, *, partition: int | None = None) -> Topic:
-        """Delete the records before a position, in one partition or in all. Raises UnknownTopic.
+    @overload
+    async def trim_topic(
+        self,
+        name: str,
+        before: Start | TrimPlan,
+        *,
+        partition: int | None = None,
+        dry_run: Literal[False] = False,
+    ) -> Topic: ...
 
-        `before` takes the same forms as a consumer's `start`. The records become unreadable immediately.
+    @overload
+    async def trim_topic(
+        self, name: str, before: Start | TrimPlan, *, partition: int | None = None, dry_run: Literal[True]
+    ) -> TrimPlan: ...
+
+    @overload
+    async def trim_topic(
+        self, name: str, before: Start | TrimPlan, *, partition: int | None = None, dry_run: bool
+    ) -> Topic | TrimPlan: ...
+
+    async def trim_topic(
+        self, name: str, before: Start | TrimPlan, *, partition: int | None = None, dry_run: bool = False
+    ) -> Topic | TrimPlan:
+        """Delete the records before a position, in one partition or in all, and return the topic.
+
+        The records become unreadable immediately.
+
+        `before`: any form of a consumer's `start`, except a negative age. A time over a minute ahead, or an
+        offset beyond the end of every partition, deletes all records after a FutureWarning; pass "latest" if
+        you mean that.
+        `dry_run`: delete nothing, and return a TrimPlan. Pass that as `before` to delete exactly its records.
+        Raises UnknownTopic, or TopicReplaced if the topic of a plan has been recreated.
         """
-        where = parse_start(before, name="before")
-        found = await offsets_of(self._connection, name, "session", where)
-        if partition is not None:
-            number = arguments.partition_number(partition)
-            if number not in found:
-                raise errors.UnknownPartition(f"{name} has partitions 0 to {len(found) - 1}, got {number}")
-            found = {number: found[number]}
-        elif where.offset is not None:  # the same offset for every partition, whatever its length
-            ends = await self.end_offsets(name)
-            found = {number: min(offset, ends[number]) for number, offset in found.items()}
-        starts = [
-            service_pb2.PartitionOffset(partition=number, offset=offset) for number, offset in found.items()
-        ]
-        return await self._change_topic(name, service_pb2.TrimTopicRequest(name=name, starts=starts))
+        plan, warning = await self._plan_trim(name, before, partition)
+        warn_caller(warning)
+        return plan if dry_run else await self._apply_trim(plan)
 
-    async def redact(self, name: str, partition: int, offset: int) -> Topic:
+    async def _plan_trim(
+        self, name: str, before: Start | TrimPlan, partition: int | None
+    ) -> tuple[TrimPlan, str | None]:
+        """Return what a trim would delete, and the warning that its caller must get first."""
+        if isinstance(before, TrimPlan):
+            await check_plan(self._connection, before, name, partition)
+            return before, None
+        where = parse_position(before, "before")
+        topic = topic_description(await current_topic(self._connection, name))
+        ends = (each.high_watermark for each in topic.partitions)
+        warning = future_warning(where, "before") or beyond_warning(where, "before", ends)
+        return await plan_trim(self._connection, topic, where, partition), warning
+
+    async def _apply_trim(self, plan: TrimPlan) -> Topic:
+        return await self._change_topic(plan.topic.name, trim_request(plan))
+
+    async def _checked_id(self, name: str, topic_id: int | None) -> int:
+        """Return the id for a request. The client checks it too, because a leader before 0.7.0 does not."""
+        if checked := arguments.topic_id(topic_id):
+            await current_topic(self._connection, name, checked)
+        return checked
+
+    async def redact(self, name: str, partition: int, offset: int, *, topic_id: int | None = None) -> Topic:
         """Erase one record permanently, for example personal data. Raises UnknownTopic or InvalidRequest.
 
         A node stops serving the record once it has applied the redaction, and removes the bytes from disk
         soon after. In a compacted topic, older records with the same key are erased too, and earlier
         compactions can no longer be undone. Backups and other topics may still contain the record.
         If the record is in a malformed batch, the whole batch is erased, and a warning is logged.
+
+        `topic_id`: raise TopicReplaced if the topic has been recreated since it had this id.
         """
         number = arguments.partition_number(partition)
         where = arguments.whole_number("offset", offset, 0, arguments.OFFSET_MAX)
         record = service_pb2.PartitionOffset(partition=number, offset=where)
-        return await self._change_topic(name, service_pb2.RedactRequest(name=name, records=[record]))
+        checked = await self._checked_id(name, topic_id)
+        request = service_pb2.RedactRequest(name=name, records=[record], topic_id=checked)
+        return await self._change_topic(name, request)
 
     async def ensure_topic(
         self,
@@ -253,9 +302,13 @@ class AsyncTopicAdmin(Surface):
         except errors.TopicExists:
             return await self._describe_topic(name, "session", deadline)
 
-    async def delete_topic(self, name: str) -> None:
-        """Delete a topic and its records. Raises UnknownTopic."""
+    async def delete_topic(self, name: str, *, topic_id: int | None = None) -> None:
+        """Delete a topic and its records. Raises UnknownTopic.
+
+        `topic_id`: raise TopicReplaced if the topic has been recreated since it had this id.
+        """
         request = arguments.request(service_pb2.DeleteTopicRequest, name=name)
+        request.topic_id = await self._checked_id(name, topic_id)
         await self._connection.write(request)
         self._connection.topics.forget(name)
 

@@ -61,6 +61,11 @@ def partition_number(value: object) -> int:
     return whole_number("partition", value, 0, PARTITION_MAX)
 
 
+def topic_id(value: object) -> int:
+    """Validate an optional topic id, and return 0 for None. Raises WrongType, InvalidRequest."""
+    return 0 if value is None else whole_number("topic_id", value, 1, INT64_MAX)
+
+
 def timestamp_ms(value: object) -> int:
     """Validate a timestamp and convert it to milliseconds since 1970. A naive datetime is local time."""
     if isinstance(value, dt.datetime):

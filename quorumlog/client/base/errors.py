@@ -36,6 +36,8 @@ from copy import copy
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar
 
+from quorumlog.client.base.unknown_offset import UNKNOWN_OFFSET
+
 if TYPE_CHECKING:
     from quorumlog.client.base.records import Record
     from quorumlog.proto.token import Token
@@ -118,6 +120,9 @@ class QuorumlogError(Exception):
             return self.message
         tried = "; ".join(str(attempt) for attempt in self.attempts)
         return f"{self.message} (tried {tried})"
+
+    def _offset(self, name: str) -> int:
+        return int(self.metadata[name]) if name in self.metadata else UNKNOWN_OFFSET
 
 
 class Unavailable(QuorumlogError):
@@ -282,7 +287,7 @@ class TopicReplaced(UnknownTopic):
         metadata: Mapping[str, str] | None = None,
         hint: str = "",
     ) -> None:
-        default = "continue reading to consume the recreated topic from the consumer's `start` position"
+        default = "offsets of the old topic do not apply; a consumer that continues reads from its `start`"
         super().__init__(message, attempts=attempts, metadata=metadata, hint=hint or default)
 
 
@@ -408,17 +413,21 @@ class GuardFailed(QuorumlogError):
 
     @property
     def expected(self) -> int:
-        """The end offset that the conditional write expected, or -1 if it is unknown."""
-        return int(self.metadata.get("expected", -1))
+        """The end offset that the conditional write expected, or else an UnknownOffset."""
+        return self._offset("expected")
 
     @property
     def actual(self) -> int:
-        """The partition's end offset, or -1 if it is unknown."""
-        return int(self.metadata.get("actual", -1))
+        """The partition's end offset, or else an UnknownOffset."""
+        return self._offset("actual")
 
 
 class AlreadyDone(QuorumlogError):
-    """An earlier transaction already committed this outbox row or queue job, so nothing was written."""
+    """The outbox has passed this mark, or the queue job is already completed, so nothing was written.
+
+    An outbox knows only its highest mark. A row that arrives after one with a higher mark gets this error
+    even though it was never stored.
+    """
 
     code = "ALREADY_DONE"
 
@@ -477,13 +486,13 @@ class OffsetOutOfRange(QuorumlogError):
 
     @property
     def earliest(self) -> int:
-        """The first readable offset, or -1 if the node did not report it."""
-        return int(self.metadata.get("earliest", -1))
+        """The first readable offset, or an UnknownOffset if it is not reported."""
+        return self._offset("earliest")
 
     @property
     def latest(self) -> int:
-        """The offset after the last readable record, or -1 if the node did not report it."""
-        return int(self.metadata.get("latest", -1))
+        """The offset after the last readable record, or an UnknownOffset if it is not reported."""
+        return self._offset("latest")
 
     @property
     def is_lost(self) -> bool:

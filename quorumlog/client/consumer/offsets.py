@@ -33,14 +33,45 @@ async def look_up(
     if not request.queries:
         return [where.resolve([]) for _, where in wanted], NO_TOKEN
     request.MergeFrom(service_pb2.ListOffsetsRequest(**freshness))
+    deadline = deadline or connection.deadline()
     answer = await connection.call(request, node=node, deadline=deadline)
     connection.topics.counted(topic, answer.partitions, Token(answer.token))
-    answers = iter([each.offset for each in answer.answers])
+    token = await _finish_counts(connection, request, answer, node, deadline)
+    answers = iter(answer.answers)
     offsets = [
         where.resolve([next(answers) for _ in asked])
         for (_, where), asked in zip(wanted, queries, strict=True)
     ]
-    return offsets, Token(answer.token)
+    return offsets, token
+
+
+async def _finish_counts(
+    connection: Connection,
+    request: service_pb2.ListOffsetsRequest,
+    response: service_pb2.ListOffsetsResponse,
+    node: Node,
+    deadline: Deadline,
+) -> Token:
+    """Complete the answers whose count of the last records the node has interrupted. Return the token."""
+    token = Token(response.token)
+    while unfinished := [each for each in response.answers if each.uncounted]:
+        queries = [
+            service_pb2.OffsetQuery(
+                partition=each.partition, latest=True, last_records=each.uncounted, before=each.offset
+            )
+            for each in unfinished
+        ]
+        further = service_pb2.ListOffsetsRequest(
+            topic=request.topic, topic_id=request.topic_id, queries=queries, after=[token]
+        )
+        continued = await connection.call(further, node=node, deadline=deadline)
+        token = token.merged(Token(continued.token))
+        for each, later in zip(unfinished, continued.answers, strict=True):
+            if later.HasField("uncounted"):
+                each.CopyFrom(later)
+            else:  # an older node has answered, so assume that each remaining offset has a record
+                each.offset, each.uncounted = max(0, each.offset - each.uncounted), 0
+    return token
 
 
 def freshness(connection: Connection, consistency: Consistency) -> dict[str, Any]:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import datetime as dt
 import operator
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
 from quorumlog.client.base.arguments import OFFSET_MAX, epoch_s, parse_duration, shown
 from quorumlog.client.base.errors import InvalidRequest, UnknownOption
+from quorumlog.client.base.unknown_offset import UnknownOffset
 from quorumlog.proto import service_pb2
 
 Start: TypeAlias = "str | int | dt.datetime | dt.timedelta"
@@ -23,7 +25,7 @@ class StartAt:
     """A position in a partition: an offset, a distance from either end, or a time. Default: earliest."""
 
     offset: int | None = None
-    from_end: int | None = None  # 0: the end itself
+    from_end: int | None = None  # a number of records; 0: the end itself
     from_start: int | None = None
     append_time_ms: int | None = None
 
@@ -34,23 +36,26 @@ class StartAt:
         earliest = service_pb2.OffsetQuery(partition=partition, earliest=True)
         if self.append_time_ms is not None:
             return [service_pb2.OffsetQuery(partition=partition, append_time_ms=self.append_time_ms)]
+        latest = service_pb2.OffsetQuery(partition=partition, latest=True, last_records=self.from_end)
         if self.from_end == 0:
-            return [service_pb2.OffsetQuery(partition=partition, latest=True)]
+            return [latest]
         if self.from_end is not None or self.from_start is not None:
-            return [earliest, service_pb2.OffsetQuery(partition=partition, latest=True)]
+            return [earliest, latest]
         return [earliest]
 
-    def resolve(self, answers: list[int]) -> int:
+    def resolve(self, answers: Sequence[service_pb2.OffsetAnswer]) -> int:
         """Compute this position's offset from the node's ListOffsets responses."""
         if self.offset is not None:
             return self.offset
         if self.from_end:
             earliest, latest = answers
-            return max(earliest, latest - self.from_end)
+            # A node before 0.7.0 does not count records, and has answered with the end.
+            is_counted = latest.HasField("uncounted")
+            return max(earliest.offset, latest.offset if is_counted else latest.offset - self.from_end)
         if self.from_start is not None:
             earliest, latest = answers
-            return min(earliest + self.from_start, latest)
-        return answers[0]
+            return min(earliest.offset + self.from_start, latest.offset)
+        return answers[0].offset
 
 
 EARLIEST = StartAt()
@@ -88,6 +93,8 @@ def parse_moment(moment: Moment, now: dt.datetime | None = None, *, name: str = 
 
 def _whole(name: str, value: object) -> int | None:
     """Return any integer type as an int, or None for other values. Raises UnknownOption."""
+    if isinstance(value, UnknownOffset):
+        raise UnknownOption(f"{name}: expected a position, got an UnknownOffset, which stands for none")
     try:
         number = operator.index(value)  # type: ignore[arg-type] # it checks that
     except TypeError:

@@ -71,14 +71,15 @@ class Destination:
         """Create a client, for `async with`."""
         from quorumlog.client.aio import AsyncClient
 
-        timeouts = {"request_timeout_ms": REQUEST_TIMEOUT_MS, "connect_timeout_ms": CONNECT_TIMEOUT_MS}
+        settings.setdefault("request_timeout_ms", REQUEST_TIMEOUT_MS)
+        settings.setdefault("connect_timeout_ms", CONNECT_TIMEOUT_MS)
         return AsyncClient(
             self.servers,
             client_id=_CLIENT_ID,
             tls=self.tls,
             cluster=self.cluster,
             require_leader=False,  # commands that need a leader report it themselves
-            **(timeouts | settings),
+            **settings,
         )
 
     def link(self) -> Link:

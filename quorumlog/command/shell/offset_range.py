@@ -25,7 +25,6 @@ _EARLIEST = ("start", "beginning", "earliest")
 _LATEST = ("end", "latest")
 _SECONDS_DIGITS = 9  # fewer digits are a date without hyphens, or a mistake
 _MILLISECONDS_DIGITS = 13
-_CLOCK_SKEW = dt.timedelta(minutes=1)  # a script may have read the time on another host
 # 2025-01-31-05:00 is five in the morning for Python, and a date with a zone for its author.
 _DATE_WITH_ZONE = re.compile(r"@\d{4}-?\d\d-?\d\d[+-]")
 
@@ -169,7 +168,9 @@ def parse_place(text: str, option: str) -> Bound:
 
 
 def _why_unsafe(text: str, time: dt.datetime) -> str | None:
-    if time > dt.datetime.now(dt.UTC) + _CLOCK_SKEW:
+    from quorumlog.client.admin.slips import is_in_future, parse_position
+
+    if is_in_future(parse_position(time, text)):
         return f"is {time.isoformat(' ', 'seconds')}, in the future"
     if _DATE_WITH_ZONE.match(text):
         return "is ambiguous: a date with a time zone also needs a time of day"

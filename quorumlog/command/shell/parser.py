@@ -118,7 +118,7 @@ class Command(click.Command):
 
         from quorumlog.command.shell.connection import run
 
-        return run(self.callback, options)
+        return int(run(self.callback, options))
 
     def get_help(self, ctx: click.Context) -> str:
         """Return the help page."""

@@ -40,13 +40,13 @@ def declined_loss(options: Options, loss: Callable[[AsyncClient], Coroutine[Any,
     return declined(options, "deleting records", "apply the change")
 
 
-async def topic_loss(client: AsyncClient, name: str, config: dict[str, Any]) -> str:
+async def topic_loss(client: AsyncClient, topic: Topic, config: dict[str, Any]) -> str:
     """Describe what these topic settings would delete now; "" if nothing."""
     from quorumlog.client.admin.topic_limits import TopicLimits
     from quorumlog.proto.entry_pb2 import CLEANUP_COMPACT
 
     limits = TopicLimits().with_config(config).to_message()
-    topic = await client.describe_topic(name)
+    name = topic.name
     expired = await _expired(client, topic, limits.retention_ms)
     measures = await client.measure_topic(name) if limits.retention_bytes else ()
     sizes = {each.partition: each.bytes for each in measures}

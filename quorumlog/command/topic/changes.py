@@ -31,6 +31,7 @@ from quorumlog.command.terminal.output import (
 
 if TYPE_CHECKING:
     from quorumlog.client.admin.describe import Topic
+    from quorumlog.client.admin.trims import TrimPlan
     from quorumlog.client.aio import AsyncClient
     from quorumlog.command.shell.offset_range import Bound
 
@@ -143,14 +144,22 @@ def alter(options: Options) -> int:
     On a terminal, the command asks before it applies a change that deletes existing records.
     """
     config = config_of(options.config)
-    code = declined_loss(options, lambda client: topic_loss(client, options.topic, config))
-    return run(_alter, config, options) if code is None else code
+    topic_id: int | None = None  # of the topic that the user is asked about
+
+    async def loss(client: AsyncClient) -> str:
+        nonlocal topic_id
+        topic = await client.describe_topic(options.topic, consistency="linearizable")
+        topic_id = topic.topic_id
+        return await topic_loss(client, topic, config)
+
+    code = declined_loss(options, loss)
+    return run(_alter, config, topic_id, options) if code is None else code
 
 
-async def _alter(config: dict[str, Any], options: Options) -> int:
+async def _alter(config: dict[str, Any], topic_id: int | None, options: Options) -> int:
     async with client_of(options) as client:
         await check_record_limit(client, config)
-        topic = await client.alter_topic(options.topic, config=config)
+        topic = await client.alter_topic(options.topic, config=config, topic_id=topic_id)
     warn_if_unlike_kafka(topic, config)
     if not print_structured(topic, options.output):
         print_result(
@@ -218,46 +227,47 @@ def trim(options: Options) -> int:
     from quorumlog.command.shell.offset_range import parse_place
 
     before = parse_place(options.before, "--before")
-    run(_preview, before, options)
-    code = declined(options, f"trimming {options.topic}", "delete them")
-    return run(_trim, before, options) if code is None else code
-
-
-async def _preview(before: Bound, options: Options) -> int:
-    """Print how many records the trim would delete, and up to which position. Raises UnknownOption."""
-    from quorumlog.client.base.errors import UnknownOption
-    from quorumlog.client.base.topic_partition import TopicPartition
-
-    async with client_of(options) as client:
-        starts = await client.group_offsets_at("", before, topics=[options.topic])  # needs no group
-        topic = await client.describe_topic(options.topic)
-    chosen = [each for each in topic.partitions if options.partition in (None, each.partition)]
-    if _LIKE_A_TIME.fullmatch(options.before) and all(
-        int(options.before) > each.high_watermark for each in chosen
-    ):
-        raise UnknownOption(
-            f"--before: {options.before} is an offset beyond the end of {topic.name}, and looks like a time",
-            hint="write a time as @2025-01-31T12:00, or `end` for all records",
-        )
-    count = sum(
-        max(
-            0,
-            min(starts.get(TopicPartition(topic.name, each.partition), 0), each.high_watermark)
-            - each.start_offset,
-        )
-        for each in chosen
-    )
+    plan = run(_plan, before, options)
     shown = format_time(to_local_time(before)) if isinstance(before, dt.datetime) else options.before
-    total = pluralize(sum(each.records for each in chosen), "record")
     is_relative = isinstance(before, int) and before < 0
     kept = f"keeping the last {shown[1:]} per partition" if is_relative else f"before {shown}"
-    (print_info if options.yes else print_stderr)(f"{topic.name}: deleting {count:,} of {total}, {kept}")
-    return 0
+    total = sum(
+        max(len(offsets), plan.topic.partitions[number].records) for number, offsets in plan.offsets.items()
+    )
+    announce = print_info if options.yes else print_stderr
+    announce(f"{plan.topic.name}: deleting {plan.records:,} of {pluralize(total, 'record')}, {kept}")
+    code = declined(options, f"trimming {options.topic}", "delete them")
+    return run(_trim, plan, options) if code is None else code
 
 
-async def _trim(before: Bound, options: Options) -> int:
+async def _plan(before: Bound, options: Options) -> TrimPlan:
+    """Plan the trim as trim_topic() does, but refuse an offset that looks like a time instead of warning."""
+    from quorumlog.client.admin.describe import topic_description
+    from quorumlog.client.admin.slips import is_beyond, parse_position
+    from quorumlog.client.admin.trims import plan_trim
+    from quorumlog.client.aio import connection_of
+    from quorumlog.client.base.errors import UnknownOption
+    from quorumlog.client.connection.topic_ids import current_topic
+
+    where = parse_position(before, "--before")
     async with client_of(options) as client:
-        topic = await client.trim_topic(options.topic, before, partition=options.partition)
+        connection = connection_of(client)
+        topic = topic_description(await current_topic(connection, options.topic))
+        ends = [
+            each.high_watermark for each in topic.partitions if options.partition in (None, each.partition)
+        ]
+        if _LIKE_A_TIME.fullmatch(options.before) and is_beyond(where, ends):
+            problem = f"{options.before} is an offset beyond the end of {topic.name}, and looks like a time"
+            raise UnknownOption(
+                f"--before: {problem}",
+                hint="write a time as @2025-01-31T12:00, or `end` for all records",
+            )
+        return await plan_trim(connection, topic, where, options.partition)
+
+
+async def _trim(plan: TrimPlan, options: Options) -> int:
+    async with client_of(options) as client:
+        topic = await client.trim_topic(options.topic, plan)
     if not print_structured(topic, options.output):
         print_result(f"{topic.name}: {pluralize(topic.records, 'record')} left")
     return 0

@@ -259,23 +259,26 @@ async def describe(options: Options) -> int:
 def delete(options: Options) -> int:
     """Delete topics and their records."""
     names = ", ".join(options.topics)
-    if not options.yes and sys.stdin.isatty():
-        run(_preview, options)
+    topic_ids = run(_preview, options) if not options.yes and sys.stdin.isatty() else {}
     code = declined(options, f"deleting {names}", f"delete {names} with all records")
-    return run(_delete, options) if code is None else code
+    return run(_delete, topic_ids, options) if code is None else code
 
 
-async def _preview(options: Options) -> int:
+async def _preview(options: Options) -> dict[str, int]:
+    """Print the size of each topic, and return their ids, so that only these topics are deleted."""
+    topic_ids = {}
     async with client_of(options) as client:
         for name in options.topics:
-            print_stderr(f"{name}: {pluralize((await client.describe_topic(name)).records, 'record')}")
-    return 0
+            topic = await client.describe_topic(name, consistency="linearizable")
+            print_stderr(f"{name}: {pluralize(topic.records, 'record')}")
+            topic_ids[name] = topic.topic_id
+    return topic_ids
 
 
-async def _delete(options: Options) -> int:
+async def _delete(topic_ids: dict[str, int], options: Options) -> int:
     async with client_of(options) as client:
         for name in options.topics:
-            await client.delete_topic(name)
+            await client.delete_topic(name, topic_id=topic_ids.get(name))
             if not print_structured({"deleted": name}, options.output):
                 print_result(f"{name}: deleted")
     return 0

@@ -67,6 +67,8 @@ from tests.explore.model.readers import (
     WAITING,
     check_cursors,
     check_each_offset,
+    check_last_records,
+    plan_trims,
     read_each_offset,
     read_with_cursors,
 )
@@ -941,15 +943,15 @@ class LogModel(RuleBasedStateMachine):
         for shown in described:
             topic = oracle.topics[shown.name]
             for each in shown.partitions:
-                (stored, end), (committed, stable_end), native, by_offset, responses = read[shown.name][
-                    each.partition
-                ]
+                (stored, end), (committed, stable_end), *others = read[shown.name][each.partition]
+                native, by_offset, responses, starts = others
                 extent = each.partition, each.start_offset, each.high_watermark
                 oracle.observe(topic, *extent, stored, node, now_ms, is_undone=topic is undone)
                 partition, place = topic.partitions[each.partition], f"{topic.name}/{each.partition}"
                 check_stable(partition, native, f"{place}: a native consumer")
                 check_each_offset(partition, *by_offset, native, place)
                 check_cursors(each.partition, partition, responses, native, place)
+                check_last_records(partition, starts, place)
                 check_stable(partition, committed, f"{place}: a read_committed consumer")
                 assert (stable_end, end) == (partition.stable_end, each.high_watermark), f"{place}: ends"
             if not (shown.archived and shown.archived.may_be_undone):
@@ -1043,7 +1045,7 @@ class LogModel(RuleBasedStateMachine):
 async def _read_all(log, topic, shown):
     """Return, by partition, what Kafka's two isolation levels, a native consumer, read() and cursors get."""
     native, found = [] if topic.has_open_records else await _consume(log, topic.name), []
-    responses = await read_with_cursors(log, topic.name)
+    responses, plans = await read_with_cursors(log, topic.name), await plan_trims(log, shown)
     for each in shown.partitions:
         number = each.partition
         own = [record for record in native if record.partition == number]
@@ -1054,7 +1056,8 @@ async def _read_all(log, topic, shown):
         if topic.has_open_records:
             own = await _consume(log, topic.name, end=committed[1], partitions=[number])
         by_offset = await read_each_offset(log, topic.name, number, each.high_watermark)
-        found.append((stored, committed, own, by_offset, responses))
+        starts = {count: plan.offsets[number].stop for count, plan in plans.items()}
+        found.append((stored, committed, own, by_offset, responses, starts))
     return found
 
 

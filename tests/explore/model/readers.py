@@ -118,6 +118,20 @@ async def read_with_cursors(log, name):
     return responses
 
 
+async def plan_trims(log, shown):
+    """Return the plans of trims that keep a few records of each partition, by their number."""
+    counts = {1, 2 + max(each.records for each in shown.partitions) // 3}
+    return {count: await log.trim_topic(shown.name, -count, dry_run=True) for count in counts}
+
+
+def check_last_records(partition, starts, place):
+    """-N leaves the last N committed records, and all offsets after the first of them."""
+    offsets = [each.offset for each in partition.present if each.state == COMMITTED]
+    for count, start in starts.items():
+        expected = offsets[-count] if count <= len(offsets) else partition.start
+        assert start == expected, f"{place}: -{count} is offset {start}, with records at {offsets}"
+
+
 def check_cursors(number, partition, responses, consumed, place):
     """Each cursor is after the records that were returned, and before all others, whatever gaps there are."""
     left = [(each.offset, each.value or b"") for each in consumed]

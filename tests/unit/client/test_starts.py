@@ -9,8 +9,13 @@ import pytest
 from quorumlog.client.base.errors import UnknownOption
 from quorumlog.client.consumer.starts import StartAt, parse_start
 from quorumlog.command.shell.offset_range import OffsetRange, parse_offset
+from quorumlog.proto.service_pb2 import OffsetAnswer
 
 NOON = dt.datetime(2025, 1, 31, 12, tzinfo=dt.UTC)
+
+
+def answers(*offsets):
+    return [OffsetAnswer(offset=offset) for offset in offsets]
 
 
 def test_names_offsets_counts_and_times() -> None:
@@ -32,16 +37,17 @@ def test_anything_else_is_refused(start: object) -> None:
 def test_the_last_n_do_not_reach_before_the_start() -> None:
     last = parse_start(-10)
     assert [query.WhichOneof("at") for query in last.queries(0)] == ["earliest", "latest"]
-    assert last.resolve([0, 100]) == 90
-    assert last.resolve([95, 100]) == 95
-    assert parse_start("latest").resolve([100]) == 100
+    assert last.resolve(answers(0, 100)) == 90
+    assert last.resolve(answers(95, 100)) == 95
+    assert last.resolve([*answers(0), OffsetAnswer(offset=70, uncounted=0)]) == 70
+    assert parse_start("latest").resolve(answers(100)) == 100
 
 
 def test_n_after_the_start_do_not_reach_behind_the_end() -> None:
     after = parse_start("+10")
     assert [query.WhichOneof("at") for query in after.queries(0)] == ["earliest", "latest"]
-    assert after.resolve([50, 100]) == 60
-    assert after.resolve([50, 55]) == 55
+    assert after.resolve(answers(50, 100)) == 60
+    assert after.resolve(answers(50, 55)) == 55
 
 
 @pytest.mark.parametrize(

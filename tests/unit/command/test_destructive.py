@@ -76,15 +76,53 @@ async def test_a_limit_needs_no_confirmation_without_a_terminal(node, client):
 
 
 async def test_every_kind_of_limit_is_counted(client):
+    topic = await client.describe_topic("a")
     assert not await topic_loss(
-        client, "a", {"retention": "1h", "retention_records": 3, "retention.bytes": -1}
+        client, topic, {"retention": "1h", "retention_records": 3, "retention.bytes": -1}
     )
     assert not await cluster_loss(client, "log.retention_age", "1h")
     assert not await cluster_loss(client, "log.retention_bytes", "none")
-    assert "about 3 of 3" in await topic_loss(client, "a", {"retention_bytes": 1})
-    assert "compaction deletes" in await topic_loss(client, "a", {"cleanup": "compact"})
+    assert "about 3 of 3" in await topic_loss(client, topic, {"retention_bytes": 1})
+    assert "compaction deletes" in await topic_loss(client, topic, {"cleanup": "compact"})
     assert "about 6 of 6" in await cluster_loss(client, "log.retention_bytes", "1B")
     (node,) = (await client.status()).nodes
     assert await cluster_loss(client, "log.retention_bytes", f"{node.log_bytes}B"), "indexes count too"
-    assert "deletes 3 of 3" in await topic_loss(client, "a", {"retention.ms": 1})
+    assert "deletes 3 of 3" in await topic_loss(client, topic, {"retention.ms": 1})
     assert "up to 6 of 6" in await cluster_loss(client, "log.retention_age", "1ms")
+
+
+async def confirm(node, command, meanwhile):
+    """Run a command on a terminal, await `meanwhile` at its question, and agree. Return the exit code."""
+    ours, theirs = pty.openpty()
+    with open(ours, "r+b", 0) as keyboard, open(theirs, "r+b", 0) as terminal:  # noqa: ASYNC230
+        arguments = "-s", node.address, *command.split()
+        process = await asyncio.create_subprocess_exec(*COMMAND, *arguments, stdin=terminal, stderr=terminal)
+        terminal.close()  # so that reading fails if the command ends without a question
+        shown = b""
+        while b"[y/N]" not in shown:
+            shown += await asyncio.to_thread(keyboard.read, 4096)
+        await meanwhile
+        keyboard.write(b"y\n")
+        return await process.wait()
+
+
+async def test_a_trim_deletes_only_the_records_that_it_announced(node, client):
+    assert (
+        await confirm(node, "topic trim a --before -1", client.producer().send_many("a", [b"new"] * 9)) == 0
+    )
+    assert await client.beginning_offsets("a", consistency="linearizable") == {0: 2}
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["topic trim a --before 2", "redact a 0 1", "topic delete a", "topic alter a -c retention_records=1"],
+)
+async def test_a_confirmed_command_spares_a_topic_that_was_recreated_at_the_question(node, client, command):
+    async def recreate():
+        await client.delete_topic("a")
+        await client.create_topic("a")
+        await client.producer().send_many("a", [b"new"] * 3)
+
+    assert await confirm(node, command, recreate()) == 1
+    assert (await client.describe_topic("a")).retention_records == 0
+    assert len(await client.read_many("a", 0, 5)) == 3

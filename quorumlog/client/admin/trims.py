@@ -1,0 +1,70 @@
+"""TrimPlan: the exact offsets that a trim deletes. Every trim is planned first, and then applied."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from quorumlog.client.admin.describe import Topic
+from quorumlog.client.base import arguments, errors
+from quorumlog.client.connection.connection import Connection
+from quorumlog.client.connection.topic_ids import current_topic, replaced
+from quorumlog.client.consumer.offsets import freshness, look_up
+from quorumlog.client.consumer.starts import StartAt
+from quorumlog.proto import service_pb2
+
+
+@dataclass(frozen=True, slots=True)
+class TrimPlan:
+    """What a trim would delete. Pass it to trim_topic() as `before` to delete exactly that."""
+
+    topic: Topic  #: The topic as it was when the plan was made.
+    offsets: Mapping[int, range]  #: The offsets to delete, by partition.
+
+    @property
+    def records(self) -> int:
+        """The number of offsets to delete. Like `Topic.records`, it includes offsets without a record."""
+        return sum(map(len, self.offsets.values()))
+
+
+async def plan_trim(connection: Connection, topic: Topic, where: StartAt, partition: int | None) -> TrimPlan:
+    """Resolve a position in one partition or in all. Raises InvalidRequest, such as TopicReplaced."""
+    chosen = topic.partitions
+    if partition is not None:
+        number = arguments.partition_number(partition)
+        if number >= len(chosen):
+            raise errors.UnknownPartition(f"{topic.name} has partitions 0 to {len(chosen) - 1}, got {number}")
+        chosen = (chosen[number],)
+    if where.offset is None:
+        fields = {**freshness(connection, "session"), "topic_id": topic.topic_id}
+        stops, _ = await look_up(connection, topic.name, [(each.partition, where) for each in chosen], fields)
+    elif partition is not None and where.offset > chosen[0].high_watermark:
+        problem = f"cannot trim to {where.offset}, past the end offset {chosen[0].high_watermark}"
+        raise errors.InvalidRequest(f"{topic.name}/{partition}: {problem}")
+    else:  # the same offset for every partition, whatever its length
+        stops = [min(where.offset, each.high_watermark) for each in chosen]
+    pairs = zip(chosen, stops, strict=True)
+    return TrimPlan(
+        topic,
+        {each.partition: range(each.start_offset, max(each.start_offset, stop)) for each, stop in pairs},
+    )
+
+
+async def check_plan(connection: Connection, plan: TrimPlan, name: str, partition: int | None) -> None:
+    """Raise InvalidRequest, such as TopicReplaced, unless an earlier plan is for the topic as it is now."""
+    if plan.topic.name != name:
+        raise errors.InvalidRequest(f"before: expected a plan for {name}, got one for {plan.topic.name}")
+    if partition is not None:
+        raise errors.InvalidRequest("partition: a plan has its own partitions; pass this to the dry run")
+    # A leader before 0.7.0 ignores the request's id, and another cluster may have given out the same one.
+    if (await current_topic(connection, name, plan.topic.topic_id)).created_ms != plan.topic.created_ms:
+        raise replaced(name)
+
+
+def trim_request(plan: TrimPlan) -> service_pb2.TrimTopicRequest:
+    """Return the request that applies a plan."""
+    starts = [
+        service_pb2.PartitionOffset(partition=number, offset=offsets.stop)
+        for number, offsets in plan.offsets.items()
+    ]
+    return service_pb2.TrimTopicRequest(name=plan.topic.name, starts=starts, topic_id=plan.topic.topic_id)
