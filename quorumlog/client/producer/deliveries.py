@@ -20,6 +20,7 @@ from quorumlog.client.base.errors import ClientClosed, DeliveryTimeout, Quorumlo
 from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
 from quorumlog.client.base.surface import shorten
+from quorumlog.client.base.unknown_offset import UNKNOWN_OFFSET
 from quorumlog.client.base.wait_limit import WaitLimit
 from quorumlog.client.producer.batch import Batch
 from quorumlog.proto.token import NO_TOKEN
@@ -144,7 +145,7 @@ def record_outcome(batch: Batch, position: int) -> RecordMetadata:
     """Return the metadata of a record whose batch has finished, or raise the batch's error."""
     if batch.parts is not None:
         part, position = batch.place_of(position)
-        batch.told += part.error is not None
+        batch.mark_told(int(part.error is not None))
         batch = part
     first = batch.first
     if first is None:
@@ -166,7 +167,7 @@ def batch_outcome(batch: Batch) -> BatchMetadata:
 def _raise_error(batch: Batch, records: int) -> NoReturn:
     """Raise a batch's error, and mark these records as reported so that flush() does not raise it again."""
     assert batch.error is not None
-    batch.told += records
+    batch.mark_told(records)
     try:  # a copy: each caller adds a traceback of its own
         raise copy(batch.error) from batch.error.cause
     except QuorumlogError as error:
@@ -225,7 +226,7 @@ def add_delivery_callback(
 
 def _tell(batch: Batch) -> None:
     listeners, batch.listeners = batch.listeners, []
-    failed = RecordMetadata(batch.topic, batch.partition, -1, -1, NO_TOKEN, 0, False, "")
+    failed = RecordMetadata(batch.topic, batch.partition, UNKNOWN_OFFSET, -1, NO_TOKEN, 0, False, "")
     # In a callback thread, sys.exit() would only skip the remaining callbacks.
     caught = Exception if batch.callbacks is None else BaseException
     for on_delivery, run in groupby(listeners, itemgetter(0)):

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from quorumlog.client.base import arguments
@@ -18,26 +19,25 @@ from quorumlog.client.base.errors import (
 )
 from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.base.off_loop import off_loop
+from quorumlog.client.base.unknown_offset import UNKNOWN_OFFSET
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.connection.layout import Layout
 from quorumlog.client.producer.core import CODECS, POLICY_NAMES, ProducerOptions
 from quorumlog.client.producer.outgoing import preparation
 from quorumlog.client.producer.partitioner import PartitionChoice, Partitioner
 from quorumlog.client.tracing.activation import trace_injector
-from quorumlog.client.transaction.content import Content, Placed
-from quorumlog.client.transaction.transactor import Attempt, Conditions, Transactor, without_offsets
-from quorumlog.proto import service_pb2
+from quorumlog.client.transaction.content import Content
+from quorumlog.client.transaction.placement import is_unplaced, placement
+from quorumlog.client.transaction.transactor import Attempt, Conditions, Transactor
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.token import Token
-
-UNKNOWN_OFFSET = -1
 
 
 @dataclass(frozen=True, slots=True)
 class TransactionResult:
     """The result of a committed transaction."""
 
-    #: In send order. An offset is -1 if the response was lost and only the outcome is known.
+    #: In send order. After a lost response, an offset is an UnknownOffset if the leader no longer knows it.
     records: tuple[RecordMetadata, ...]
     token: Token  #: Any client that passes this as `after=` sees the whole transaction.
     duplicate: bool  #: Whether this is the response to a retry of a transaction that had already committed.
@@ -91,12 +91,10 @@ async def commit(
     Set `again` when retrying after an unknown outcome, so that records already committed are not resent.
     """
     choice = PartitionChoice(connection, options.partitioner)
-    counts = {topic: await choice.count(topic, deadline) for topic in content.topics}
-    chosen = (
-        choice.choose(sent.topic, sent.record.key, sent.partition, counts[sent.topic])
-        for sent in content.records
-    )
-    partitions: list[int] = list(chosen) if options.partitioner is None else await off_loop(list, chosen)
+    topics = dict.fromkeys([*content.topics, *(each.topic for each in content.guards if is_unplaced(each))])
+    counts = {topic: await choice.count(topic, deadline) for topic in topics}
+    place = partial(placement, content, choice, counts)
+    partitions, guards = place() if options.partitioner is None else await off_loop(place)
     tracing = connection.tracing
     with nullcontext() if tracing is None else tracing.transact(content.topics, content.headers) as span:
         if span is not None:
@@ -105,13 +103,13 @@ async def commit(
             placed = content.batches(partitions, CODECS[options.compression_type])
         except (ValueError, MemoryError) as error:
             raise EncodingFailed(f"transaction: {error}") from error
-        conditions = Conditions(content.guards, content.commit, content.settles, span)
+        conditions = Conditions(guards, content.commit, content.settles, span)
         try:
-            response = await transactor.commit(placed, conditions, deadline, mark, again=again)
+            attempt = await transactor.commit(placed, conditions, deadline, mark, again=again)
         except OutOfSequence:
             # Nothing was applied. A recreated topic expects sequence 0, and so does a new epoch.
             await transactor.open(deadline)
-            response = await transactor.commit(placed, conditions, deadline, mark)
+            attempt = await transactor.commit(placed, conditions, deadline, mark)
         except TopicReplaced as error:
             count = counts.get(error.metadata.get("topic", ""))
             if (
@@ -126,24 +124,19 @@ async def commit(
             for topic in counts:
                 connection.topics.forget(topic)
             raise
-    return _result(len(content.records), placed, response)
+    return result_of(attempt)
 
 
-def resolved_result(content: Content, attempt: Attempt) -> TransactionResult:
-    """Return the result of a transaction that committed although its response was lost."""
-    return _result(len(content.records), attempt.batches, without_offsets(attempt))
-
-
-def _result(
-    records: int, placed: Sequence[Placed], response: service_pb2.TransactResponse
-) -> TransactionResult:
+def result_of(attempt: Attempt) -> TransactionResult:
+    """Return the result of a transaction that was applied."""
+    response = attempt.response
     token, duplicate = Token(response.token), response.duplicate
     common = response.append_time_ms, token, response.raft_term, duplicate, POLICY_NAMES[response.sync_policy]
     found: dict[int, RecordMetadata] = {}
-    for number, batch in enumerate(placed):
+    for number, batch in enumerate(attempt.batches):
         known = number < len(response.results) and response.results[number].HasField("base_offset")
         base_offset = response.results[number].base_offset if known else UNKNOWN_OFFSET
         for behind, position in enumerate(batch.positions):
             offset = base_offset + behind if known else UNKNOWN_OFFSET
             found[position] = RecordMetadata(batch.topic, batch.partition, offset, *common)
-    return TransactionResult(tuple(found[position] for position in range(records)), token, duplicate)
+    return TransactionResult(tuple(found[position] for position in range(len(found))), token, duplicate)

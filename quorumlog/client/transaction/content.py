@@ -135,6 +135,13 @@ class Content:
         return Placed(topic, int(partition), header, body, positions, prepared_for(partition))
 
 
+def without_body(placed: Placed) -> service_pb2.TopicBatch:
+    """Return what identifies a batch that has been sent."""
+    return service_pb2.TopicBatch(
+        topic=placed.topic, partition=placed.partition, header=placed.header, topic_id=placed.layout[0]
+    )
+
+
 def digest_of(request: service_pb2.TransactRequest) -> int:
     """Return a 64-bit hash that identifies a transaction."""
     summed = blake2b(digest_size=8)

@@ -16,7 +16,7 @@ from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.consumer.group.partitions import MemberPartitions
 from quorumlog.client.queue.job import AsyncJob
-from quorumlog.client.transaction.commit import TransactionOptions, TransactionResult, commit, resolved_result
+from quorumlog.client.transaction.commit import TransactionOptions, TransactionResult, commit, result_of
 from quorumlog.client.transaction.content import Content
 from quorumlog.client.transaction.transactor import Attempt, OutcomeExpired, Transactor
 from quorumlog.proto import service_pb2
@@ -127,17 +127,23 @@ class AsyncTransaction(Surface, Generic[K, V]):
         )
         self._content.guards.append(guard)
 
-    def expect_unchanged(self, topic: str, partition: int, key: K, offset: int) -> None:
+    def expect_unchanged(
+        self, topic: str, partition: int | None = None, key: K | None = None, offset: int | None = None
+    ) -> None:
         """Commit only if no record at or after `offset` in the partition has this key.
 
         Pass the offset up to which you have read. Leaving the block raises GuardFailed if the key was
         written, or if the nodes cannot tell: they track only recent keys, and only in topics with
         `key_guards`.
+
+        `key` and `offset` are required. Without `partition`, the guard is on the partition that gets the key.
+        If you name one, and send() chooses another for the key, leaving the block raises InvalidRequest.
         """
         self._check_open()
-        guard = arguments.request(
-            service_pb2.TransactGuard, topic=topic, partition=partition, next_offset=offset
-        )
+        end = arguments.whole_number("offset", offset, 0, arguments.OFFSET_MAX)
+        guard = arguments.request(service_pb2.TransactGuard, topic=topic, next_offset=end)
+        if partition is not None:
+            guard.partition = arguments.partition_number(partition)
         _, raw, *_ = self._options.checked(None, key, None, None, None, 0)
         if raw is None:
             raise errors.WrongType("key: expected a key, got None")
@@ -204,7 +210,7 @@ class AsyncTransaction(Surface, Generic[K, V]):
                 raise
             self._is_applied, self._unresolved = attempt.applied, None
             if attempt.applied:
-                self._result = resolved_result(self._content, attempt)
+                self._result = result_of(attempt)
             self._pool.release(transactor)
             self._tell_consumer()
         return bool(self._is_applied)

@@ -19,10 +19,9 @@ from quorumlog.client.base import errors
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.base.outcomes import in_doubt
 from quorumlog.client.connection.connection import Connection
-from quorumlog.client.transaction.content import Placed, digest_of, sequenced
+from quorumlog.client.transaction.content import Placed, digest_of, sequenced, without_body
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
-from quorumlog.proto.token import NO_TOKEN, Token
 
 if TYPE_CHECKING:
     from quorumlog.client.tracing.spans import SendSpan
@@ -42,7 +41,8 @@ class Attempt:
     number: int
     batches: Sequence[Placed]
     applied: bool | None = None  # None: not known
-    token: Token = NO_TOKEN
+    # If it was applied: the response, or what the leader knew of it when the producer was reopened.
+    response: service_pb2.TransactResponse = field(default_factory=service_pb2.TransactResponse)
 
 
 class Conditions(NamedTuple):
@@ -92,9 +92,10 @@ class Transactor:
         mark: int = 0,
         *,
         again: bool = False,
-    ) -> service_pb2.TransactResponse:
-        """Commit a transaction. Raises GuardFailed, AlreadyDone, ProducerFenced, InvalidRequest and others.
+    ) -> Attempt:
+        """Commit a transaction, and return the attempt that was applied.
 
+        Raises GuardFailed, AlreadyDone, ProducerFenced, InvalidRequest and others.
         After an unknown outcome, either call open() to learn whether the transaction was applied, or repeat
         this call with `again=True`, which resends the transaction only if it was not applied.
         """
@@ -103,7 +104,7 @@ class Transactor:
             if again and pending is not None:
                 await self._open(deadline)
                 if pending.applied:
-                    return without_offsets(pending)
+                    return pending
             while True:
                 identity = await self._identified(batches, deadline)
                 try:
@@ -134,6 +135,7 @@ class Transactor:
             name=self.name,
             opener=self._opener,
             again=bool(self.name and self._producer_id),
+            in_doubt=() if self.pending is None else map(without_body, self.pending.batches),
         )
         try:
             response = await self._connection.call(request, to_leader=True, deadline=deadline)
@@ -151,7 +153,9 @@ class Transactor:
         if self.pending is not None:
             last = response.last_epoch, response.last_number
             self.pending.applied = last == (self.pending.epoch, self.pending.number)
-            self.pending.token = Token(response.last_token)
+            # A leader before 0.7.0 sends no result, so the offsets stay unknown.
+            self.pending.response = service_pb2.TransactResponse(token=response.last_token, duplicate=True)
+            self.pending.response.MergeFrom(response.last_result)
             self.pending = None
         return self._identity
 
@@ -175,7 +179,7 @@ class Transactor:
         conditions: Conditions,
         deadline: Deadline,
         mark: int,
-    ) -> service_pb2.TransactResponse:
+    ) -> Attempt:
         numbered, following = sequenced(batches, identity.producer_id, identity.epoch, identity.sequences)
         request = service_pb2.TransactRequest(
             producer_id=identity.producer_id,
@@ -198,20 +202,14 @@ class Transactor:
             if error.outcome_unknown:  # an attempt may still be in flight: fence it
                 await self._learn_outcome(error, deadline)
                 if attempt.applied:
-                    return without_offsets(attempt)
+                    return attempt
                 error.outcome_unknown = False
             self.pending = None  # rejected without effect, so its number can be reused
             attempt.applied = False
             raise
-        attempt.applied, self.pending = True, None
+        attempt.applied, attempt.response, self.pending = True, response, None
         identity.next_number += 1
         identity.sequences = following
         self.mark = max(self.mark, mark)
         self._connection.observe_token(response.token)
-        assert isinstance(response, service_pb2.TransactResponse)
-        return response
-
-
-def without_offsets(attempt: Attempt) -> service_pb2.TransactResponse:
-    """Build a response, without offsets, for a committed transaction whose real response was lost."""
-    return service_pb2.TransactResponse(token=attempt.token, duplicate=True)
+        return attempt

@@ -13,6 +13,11 @@ import quorumlog
 from quorumlog.client import AsyncClient, GuardFailed, InvalidRequest, UnknownOption, WrongType
 from quorumlog.node.machine.guard.guards import Guards
 from quorumlog.node.service.appending import append_request
+from quorumlog.proto.partitioning import partition_of_key
+
+KEY = b"ada"
+HOME = partition_of_key(KEY, 4)
+AWAY = (HOME + 1) % 4
 
 
 @pytest.fixture
@@ -38,6 +43,60 @@ async def test_a_guard_sees_the_keys_of_any_producer(log: AsyncClient) -> None:
             await put_if_unchanged(log, key, 0)
         assert (failed.value.expected, failed.value.actual) == (0, 3)
     await put_if_unchanged(log, "ada", 2)
+
+
+async def commits(log, guard, send=(), **options):
+    try:
+        async with log.transaction(**options) as transaction:
+            transaction.expect_unchanged("accounts", key=KEY, offset=0, **guard)
+            transaction.send("accounts", b"withdrawal", KEY, **dict(send))
+    except GuardFailed:
+        return False
+    return True
+
+
+@pytest.mark.parametrize(
+    ("guard", "send", "options"),
+    [
+        ({}, {}, {}),
+        ({"partition": HOME}, {}, {}),
+        ({}, {"partition": AWAY}, {}),
+        ({"partition": AWAY}, {"partition": AWAY}, {}),
+        ({}, {}, {"partitioner": lambda key, count: AWAY}),
+    ],
+)
+async def test_only_one_of_two_writers_of_a_guarded_key_commits(log, guard, send, options):
+    await log.create_topic("accounts", 4, key_guards=True)
+    assert [await commits(log, guard, send, **options) for _ in range(2)] == [True, False]
+
+
+async def test_a_guard_that_misses_the_partition_of_its_key_is_refused(log):
+    await log.create_topic("accounts", 4, key_guards=True)
+    with pytest.raises(InvalidRequest):
+        await commits(log, {"partition": AWAY})
+    with pytest.raises(InvalidRequest):
+        await commits(log, {"partition": HOME}, partitioner=lambda key, count: AWAY)
+    assert (await log.describe_topic("accounts")).records == 0
+    assert await commits(log, {"partition": AWAY}, {"partition": HOME}), "both partitions were named"
+    async with log.transaction() as transaction:
+        transaction.expect_unchanged("accounts", AWAY, KEY, 0)
+        transaction.expect_end("accounts", HOME, 1)  # this one covers all keys
+        transaction.send("accounts", b"withdrawal", KEY)
+
+
+async def test_a_guard_without_a_partition_finds_a_key_that_the_transaction_does_not_write(log):
+    async def bill():
+        async with log.transaction() as transaction:
+            transaction.expect_unchanged("accounts", key=KEY, offset=0)
+            transaction.send("users", b"bill")
+
+    await log.create_topic("accounts", 4, key_guards=True)
+    await bill()
+    await log.append("accounts", b"closed", KEY)
+    with pytest.raises(GuardFailed):
+        await bill()
+    with pytest.raises(WrongType):
+        log.transaction().expect_unchanged("accounts", key=KEY)
 
 
 async def test_without_hashes_any_write_fails_a_guard(log: AsyncClient) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +22,7 @@ from quorumlog.client import (
     ProducerFenced,
     QuorumlogError,
     TransactionTooLarge,
+    UnknownOffset,
     UnknownProducer,
     UnknownTopic,
 )
@@ -187,12 +189,55 @@ async def test_a_refusal_after_a_lost_answer_is_looked_into(log: AsyncEmbeddedLo
     if fate == "answer":
         async with log.transaction() as tx:
             tx.send("bills", b"there")
-        assert tx.result.records[0].offset == -1, "only the outcome is known"
+        assert tx.result.records[0].offset == 0
     else:
         with pytest.raises(GuardFailed):
             async with log.transaction() as tx:
                 tx.send("bills", b"nowhere")
         assert not await tx.outcome()
+
+
+async def commit_without_response(log, *records):
+    losses = Losses(log)
+    losses.always = "answer"
+    with pytest.raises(OutcomeUnknown):
+        async with log.transaction(timeout_ms=QUICK_MS) as tx:
+            for topic, value in records:
+                tx.send(topic, value, value)
+    losses.always = None
+    return tx
+
+
+async def test_a_resolved_transaction_has_the_real_offsets(log):
+    for number in range(3):
+        await log.append("orders", b"earlier", partition=number)
+    sent = [("bills" if number % 3 else "orders", b"%d" % number) for number in range(12)]
+    tx = await commit_without_response(log, *sent)
+    await log.append("bills", b"later")
+    assert await tx.outcome()
+    found = [await log.read(each.topic, each.offset, partition=each.partition) for each in tx.result.records]
+    assert [(each.topic, each.value) for each in found] == sent
+    assert [each.timestamp_ms for each in tx.result.records] == [each.append_time_ms for each in found]
+
+
+async def test_the_offset_in_a_deleted_topic_is_unknown(log):
+    tx = await commit_without_response(log, ("orders", b"kept"), ("bills", b"deleted"))
+    await log.delete_topic("bills")
+    await log.create_topic("bills")
+    assert await tx.outcome()
+    assert [(type(each.offset), each.offset) for each in tx.result.records] == [(int, 0), (UnknownOffset, -1)]
+
+
+@pytest.mark.slow
+async def test_an_outbox_reports_the_partition_of_the_attempt_that_was_applied(log):
+    """Each attempt chooses a partition for a record without a key."""
+    await log.create_topic("wide", partitions=100)
+    log._connection.options = replace(log._connection.options, request_timeout_ms=QUICK_MS)
+    Losses(log).always = "answer"
+    async with log.outbox("relay") as outbox:
+        for mark in (1, 2):
+            stored = await outbox.send("wide", b"%d" % mark, mark=mark)
+            assert (await log.read("wide", stored.offset, partition=stored.partition)).value == b"%d" % mark
 
 
 async def test_a_transaction_that_is_cancelled_can_be_asked_for(log: AsyncEmbeddedLog) -> None:
@@ -352,7 +397,7 @@ async def test_an_outbox_repeats_until_it_knows(log: AsyncEmbeddedLog, fate: str
     losses.plan.extend([fate] * 4)
     async with log.outbox("relay") as outbox:
         record = await outbox.send("bills", b"one", mark=1)
-    assert record.offset in (0, -1)
+    assert record.offset == 0
     assert await values(log, "bills") == [b"one"]
 
 
