@@ -232,6 +232,8 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         partition: int | None = None,
         timestamp_ms: Timestamp | None = None,
         expected_end: int | None = None,
+        *,
+        topic_id: int | None = None,
     ) -> RecordMetadata:
         """Append a record, wait for its acknowledgement, and return its position.
 
@@ -244,7 +246,9 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
             self._appender = producer
             if failed is not None:
                 await failed._stop()
-        return await producer.send(topic, value, key, headers, partition, timestamp_ms, expected_end)
+        return await producer.send(
+            topic, value, key, headers, partition, timestamp_ms, expected_end, topic_id=topic_id
+        )
 
     async def read(
         self,
@@ -255,17 +259,20 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         from_node: str | None = None,
         consistency: Consistency = "session",
         after: After = None,
+        topic_id: int | None = None,
     ) -> Record:
         """Return the record at an offset, and never another one.
 
         `partition`: required if the topic has several.
         `from_node`, `consistency`, `after`: as for consumer(). By default, any replica that has this client's
         own writes serves the read.
+        `topic_id`: raise TopicReplaced if the topic has been recreated since it had this id, because its
+        offsets have then restarted. A RecordPage and a Topic have the id.
         Raises RecordTrimmed, RecordLost or RecordNotYetReadable if the offset is outside the readable
         records, and NoRecord if its record was redacted, compacted or aborted. Raises Unsupported if the
         nodes are older than 0.6.0.
         """
-        read = OffsetRead(topic, offset, 1, partition, from_node, consistency, after, is_exact=True)
+        read = OffsetRead(topic, offset, 1, partition, from_node, consistency, after, topic_id, is_exact=True)
         await self._finish_read(read)
         return read.records[0]
 
@@ -279,6 +286,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         from_node: str | None = None,
         consistency: Consistency = "session",
         after: After = None,
+        topic_id: int | None = None,
     ) -> RecordPage:
         """Return up to `count` records from an offset on, and the offset at which to continue.
 
@@ -286,7 +294,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         not wait for more; once it holds about 16 MiB; and before an offset that would raise an error.
         The other arguments and errors are those of read(), except NoRecord.
         """
-        read = OffsetRead(topic, offset, count, partition, from_node, consistency, after)
+        read = OffsetRead(topic, offset, count, partition, from_node, consistency, after, topic_id)
         await self._finish_read(read)
         return read.page()
 

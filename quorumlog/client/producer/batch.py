@@ -88,6 +88,7 @@ class Batch:
         "_headers",
         "_keys",
         "_timestamps",
+        "_told",
         "_values",
         "ambiguous",
         "body",
@@ -99,6 +100,7 @@ class Batch:
         "done",
         "error",
         "expected_end",
+        "expected_topic_id",
         "first",
         "home",
         "is_of_values",
@@ -114,7 +116,6 @@ class Batch:
         "slots",
         "span",
         "state",
-        "told",
         "topic",
         "trace_bytes",
         "waiters",
@@ -135,6 +136,7 @@ class Batch:
         self.ambiguous = self.is_of_values = False
         self.sequence = 0
         self.expected_end: int | None = None  # the offset that its first record must get; None: any
+        self.expected_topic_id = 0  # if it is set, the batch fails instead of moving to a recreated topic
         self.delay_ms = 0  # of a job that is to wait: see proto/delays.py
         self.count = 0
         self.size = 0  # bytes counted against the buffer
@@ -147,7 +149,7 @@ class Batch:
         self.callbacks: CallbackThread | None = None  # runs on_delivery for a blocking producer
         self.on_done: list[Callable[[], None]] = []
         self.waiters: list[Waiter] = []
-        self.told = 0  # records whose failure a caller has seen, so that flush() need not raise it
+        self._told = bytearray()  # its length counts, because `+=` on a number is not atomic
         self.span: SendSpan | None = None  # only if it is traced
         self.trace_bytes = 0  # that the span adds to each record
         self._values: Sequence[bytes | None] = []
@@ -175,6 +177,16 @@ class Batch:
         batch.count = len(values)
         batch.size = size
         return batch
+
+    @property
+    def told(self) -> int:
+        """The number of records whose failure a caller has seen, so that flush() need not raise it."""
+        return len(self._told)
+
+    def mark_told(self, records: int) -> None:
+        """Count more records as `told`. Thread-safe."""
+        if len(self._told) < self.count:
+            self._told.extend(bytes(records))
 
     def fill(self, columns: Columns) -> None:
         """Give an empty batch all its records."""

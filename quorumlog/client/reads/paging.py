@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from quorumlog.client.base import arguments
@@ -23,6 +23,8 @@ class RecordPage:
     records: list[Record]  #: In the order of their offsets.
     next_offset: int  #: The offset at which to continue. It can skip offsets that have no record.
     end_offset: int  #: The end of the readable records. The reader has caught up when it gets there.
+    #: Keep it with the offset, and pass it as `topic_id`, to notice that the topic has been recreated.
+    topic_id: int = field(default=0, compare=False)
 
     def __iter__(self) -> Iterator[Record]:
         return iter(self.records)
@@ -40,6 +42,7 @@ class OffsetRead:
         "after",
         "consistency",
         "from_node",
+        "has_begun",
         "is_done",
         "is_exact",
         "left",
@@ -60,6 +63,7 @@ class OffsetRead:
         from_node: str | None,
         consistency: Consistency,
         after: After,
+        topic_id: int | None = None,
         *,
         is_exact: bool = False,
     ) -> None:
@@ -76,7 +80,9 @@ class OffsetRead:
         self.is_exact = is_exact
         self.is_done = False
         self.records: list[Record] = []
-        self.topic_id = 0  # of the first response, so that a page never mixes two topics of the same name
+        # The caller's, or that of the first response, so that a page never mixes two topics of one name.
+        self.topic_id = arguments.topic_id(topic_id)
+        self.has_begun = False
         self.seen = b""  # the last response's token: another replica must not be behind it
         self._end_offset = 0
         self._size = 0
@@ -88,11 +94,11 @@ class OffsetRead:
         self.records += records
         self.left -= len(records)
         self.offset = next_offset
-        self.topic_id = topic_id
+        self.topic_id, self.has_begun = topic_id, True
         self._end_offset = end_offset
         self._size += size + _RECORD_BYTES * len(records)
         self.is_done = not self.left or next_offset >= end_offset or self._size >= PAGE_BYTES
 
     def page(self) -> RecordPage:
         """Return what has been collected."""
-        return RecordPage(self.records, self.offset, self._end_offset)
+        return RecordPage(self.records, self.offset, self._end_offset, self.topic_id)

@@ -58,7 +58,7 @@ class OffsetReader:
             topic=read.topic,
             topic_id=read.topic_id,
             partition=read.partition,
-            single_partition=read.partition is None and not read.topic_id,
+            single_partition=read.partition is None and not read.has_begun,
             offset=read.offset,
             max_records=min(read.left, UINT32_MAX),
             exact=read.is_exact,

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.client import Unsupported
+from quorumlog.client import TopicReplaced, Unsupported
 from quorumlog.testing.cluster import LocalCluster
 from tests.compat.previous import COMMITS, records
 from tests.compat.previous.build import released_build
@@ -105,6 +105,30 @@ def test_a_read_by_offset_is_unsupported_by_older_nodes(commit, tmp_path, monkey
         nodes.wait_caught_up()
         for _ in range(5):  # each client begins at another node
             assert nodes.client().read(topic, 1).value == b"next"
+
+
+def test_nodes_of_0_6_0_ignore_the_new_fields_without_harm(tmp_path, monkeypatch):
+    """They count -N in offsets, and the client compares the topic's id for them."""
+    monkeypatch.setenv("PYTHONPATH", released_build("6f31a0f2").environment["PYTHONPATH"])
+    with ReleasedCluster(tmp_path, 1) as nodes:
+        topic, client = nodes.topic(), nodes.client()
+        client.producer().send_many(topic, [b"old"] * 5)
+        plan = client.trim_topic(topic, -2, dry_run=True)
+        assert plan.offsets == {0: range(3)}
+        client.delete_topic(topic)
+        client.create_topic(topic)
+        client.producer().send_many(topic, [b"new"] * 5)
+        old = {"topic_id": plan.topic.topic_id}
+        for call in (
+            lambda: client.trim_topic(topic, plan),
+            lambda: client.redact(topic, 0, 0, **old),
+            lambda: client.delete_topic(topic, **old),
+            lambda: client.append(topic, b"x", partition=0, expected_end=5, **old),
+            lambda: client.read(topic, 0, **old),
+        ):
+            with pytest.raises(TopicReplaced):
+                call()
+        assert len(client.read_many(topic, 0, 10)) == 5
 
 
 @contextmanager
