@@ -7,7 +7,7 @@ import logging
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import Final, Literal
+from typing import Final, Literal, TypeAlias
 
 from quorumlog.client.base import errors
 from quorumlog.client.connection.connection import Connection
@@ -29,6 +29,8 @@ _LOADS_SHARE: Final = 10  # after a load, redactions wait ten times its duration
 _POSITIONS_PER_POLL: Final = 16  # read on average while loading; a poll may return a single record
 _CLUSTER_ID_WAIT_MS: Final = 2000
 
+Found: TypeAlias = tuple[TableEntry[bytes], int]  # and the id of its topic
+
 
 class TableFollower:
     """Consumes a topic to keep a table's local store up to date.
@@ -39,6 +41,7 @@ class TableFollower:
 
     def __init__(self, connection: Connection, topic: str, store: Store) -> None:
         self.positions: dict[int, int] = {}
+        self.topic_id = 0  # that the store and `positions` belong to; 0 while there are none
         self.has_key_guards = False  # as the topic was when following began
         self._whole_at: dict[int, int] = {}
         self._read_until_ms: dict[int, int] = {}  # no record of a partition with an earlier time will arrive
@@ -64,7 +67,12 @@ class TableFollower:
             await self.catch_up("session")
             self._loaded = True
 
-    def peek(self, key: bytes) -> TableEntry[bytes] | Literal[False] | None:
+    def get(self, key: bytes) -> Found | None:
+        """Return a key's entry, or None if it has none."""
+        entry = self._store.get(key)
+        return None if entry is None else (entry, self.topic_id)
+
+    def peek(self, key: bytes) -> Found | Literal[False] | None:
         """Return a key's entry, or None if it has none. Any thread may call this.
 
         Returns False if the caller must do the lookup on the event loop instead, because the table is stored
@@ -75,7 +83,7 @@ class TableFollower:
             return False
         if not isinstance(self._store, MemoryStore):  # SQLite belongs to the loop's thread
             return False
-        found = self._store.get(key)
+        found = self.get(key)
         return found if self._changes == before else False
 
     @contextmanager
@@ -98,6 +106,15 @@ class TableFollower:
                 self._look_at_s = 0.0
             self._moved.clear()
             await self._moved.wait()
+
+    async def leave(self, topic_id: int) -> None:
+        """Wait until the store has been reloaded from the successor of this deleted topic."""
+        while self.topic_id == topic_id:
+            await self._check()
+            self._look_at_s = 0.0
+            self._moved.clear()
+            await self._moved.wait()
+        await self.loaded()
 
     def _has(self, partition: int, end: int) -> bool:
         return self.positions.get(partition, 0) >= max(end, self._whole_at.get(partition, 0))
@@ -145,11 +162,12 @@ class TableFollower:
     def _begin_again(self) -> None:
         with self._changing():
             self._loaded = False
-            self.positions, self._whole_at = {}, {}
+            self.topic_id, self.positions, self._whole_at = 0, {}, {}
             self._store.clear()
+        self._moved.set()
 
     async def _follow(self) -> None:
-        """Apply records to the store, until the topic gains partitions or a record is redacted."""
+        """Apply records to the store, until the topic is recreated, gains partitions or is redacted."""
         now_s = asyncio.get_running_loop().time
         # After a restore, which changes the cluster's id, the same offsets may hold other records.
         cluster_id = (await self._connection.cluster_id(_CLUSTER_ID_WAIT_MS)).hex()
@@ -173,7 +191,7 @@ class TableFollower:
         async with consumer:
             for partition, offset in known.items():
                 await consumer.seek(self._topic, partition, offset)
-            self.positions = starts | known
+            self.topic_id, self.positions = topic.topic_id, starts | known
             self._moved.set()
             began_s = now_s()
             self._look_at_s = began_s + _LOOK_S
@@ -204,6 +222,8 @@ class TableFollower:
             return False
         self._look_at_s = now_s + _LOOK_S
         topic = await self._described()
+        if topic.topic_id != known.topic_id:  # the consumer may have begun with the successor
+            return True
         self._purge(topic)
         is_redacted = topic.redacted_at > known.redacted_at and now_s >= self._reload_at_s
         return is_redacted or len(topic.partitions) > len(known.partitions)

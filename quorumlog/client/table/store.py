@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Generic, NamedTuple, Protocol
+from typing import Any, Generic, NamedTuple, Protocol
 
 from quorumlog.client.base.records import Record, V
 from quorumlog.client.consumer.history import Mark, marks_of
@@ -21,6 +21,23 @@ class TableEntry(NamedTuple, Generic[V]):
     def place(self) -> tuple[int, int]:
         """The (partition, offset) of the record."""
         return self.partition, self.offset
+
+
+class TopicEntry(TableEntry[V]):
+    """A TableEntry that knows its topic's id, because a recreated topic has the same positions.
+
+    The id is not a field, so programs still unpack four values, and equality ignores it.
+    """
+
+    topic_id = 0  # unknown
+
+    def __repr__(self) -> str:
+        return repr(TableEntry(*self))
+
+    def _replace(self, /, **fields: Any) -> TopicEntry[V]:
+        entry = super()._replace(**fields)
+        entry.topic_id = self.topic_id
+        return entry
 
 
 class Store(Protocol):

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from types import TracebackType
 from typing import Any, Final, Generic, Literal, Protocol, TypeAlias
 
@@ -13,17 +15,20 @@ from quorumlog.client.base.errors import WrongType
 from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.base.records import K, Record, V
 from quorumlog.client.base.surface import Surface
+from quorumlog.client.base.unknown_offset import UNKNOWN_OFFSET
 from quorumlog.client.connection.connection import Connection
+from quorumlog.client.connection.topic_ids import current_topic
 from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.consumer.options import Consistency, ConsumerOptions
 from quorumlog.client.producer.producer import AsyncProducer
-from quorumlog.client.table.follower import TableFollower
-from quorumlog.client.table.store import Store, TableEntry
-from quorumlog.client.transaction.commit import UNKNOWN_OFFSET
+from quorumlog.client.table.changes import Change, Changes, next_changes
+from quorumlog.client.table.follower import Found, TableFollower
+from quorumlog.client.table.store import Store, TableEntry, TopicEntry
 from quorumlog.client.transaction.transaction import AsyncTransaction
+from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.partitioning import partition_of_key
 
-_WAIT_MS: Final = 1000  # the delay before `changes()` notices new partitions
+_KEY_SHOWN_BYTES: Final = 200  # in an error
 
 # A client's connection, and functions that return its shared producer and a new transaction.
 TableParts: TypeAlias = tuple[Connection, Callable[[], AsyncProducer], Callable[[], AsyncTransaction]]
@@ -61,19 +66,30 @@ class Serdes(Generic[K, V]):
 
     def key(self, content: bytes) -> Any:
         """Deserialize a stored key."""
-        return content if self.key_deserializer is None else self.key_deserializer(content)
+        try:
+            return content if self.key_deserializer is None else self.key_deserializer(content)
+        except Exception as error:
+            error.add_note(f"while deserializing the table's key {_shown(content)}")
+            raise
 
-    def value(self, content: bytes) -> Any:
-        """Deserialize a stored value."""
-        return content if self.value_deserializer is None else self.value_deserializer(content)
+    def value(self, key: bytes, content: bytes) -> Any:
+        """Deserialize the stored value of a key. An error keeps its class, which programs may catch."""
+        try:
+            return content if self.value_deserializer is None else self.value_deserializer(content)
+        except Exception as error:
+            error.add_note(f"while deserializing the value of the table's key {_shown(key)}")
+            raise
 
-    def entry(self, stored: TableEntry[bytes]) -> TableEntry[V]:
-        """Deserialize a stored entry."""
-        return TableEntry(self.value(stored.value), *stored[1:])
+    def entry(self, key: bytes, found: Found) -> TableEntry[V]:
+        """Deserialize the stored entry of a key."""
+        stored, topic_id = found
+        entry = TopicEntry(self.value(key, stored.value), *stored[1:])
+        entry.topic_id = topic_id
+        return entry
 
     def items(self, stored: list[tuple[bytes, TableEntry[bytes]]]) -> list[tuple[K, V]]:
         """Deserialize stored entries into (key, value) pairs."""
-        return [(self.key(key), self.value(entry.value)) for key, entry in stored]
+        return [(self.key(key), self.value(key, entry.value)) for key, entry in stored]
 
 
 class AsyncTable(Surface, Generic[K, V]):
@@ -93,6 +109,7 @@ class AsyncTable(Surface, Generic[K, V]):
         self._store = store
         self._serdes = serdes
         self._follower = TableFollower(self._connection, self._topic, store)
+        self._watchers: set[AsyncConsumer[K, V]] = set()  # the consumers of changes()
         self._is_closed = False
 
     def __repr__(self) -> str:
@@ -112,13 +129,15 @@ class AsyncTable(Surface, Generic[K, V]):
         await self.close()
 
     async def close(self) -> None:
-        """Stop following the topic and close the store."""
+        """Stop following the topic, end the iterations over changes(), and close the store."""
         self._is_closed = True
         self._connection.consumers.discard(self)
         try:
             await self._follower.close()
         finally:
             self._store.close()
+            for consumer in list(self._watchers):
+                await consumer.close()
 
     # Reading.
 
@@ -127,22 +146,26 @@ class AsyncTable(Surface, Generic[K, V]):
 
         `consistency`: "committed" reads the local copy without a request; "session" first waits for this
         client's own writes; "linearizable" first waits for every write acknowledged before the call.
+        A deserializer's exception is raised as it is, with a note that names the key.
         """
-        entry = await self.entry(key, consistency=consistency)
-        return None if entry is None else entry.value
+        raw = self._serdes.key_bytes(key)
+        found = await self._stored(raw, consistency)
+        value: V | None = None if found is None else self._serdes.value(raw, found[0].value)
+        return value
 
     async def entry(self, key: K, *, consistency: Consistency = "committed") -> TableEntry[V] | None:
         """Like get(), but return a TableEntry, which put() accepts as `if_unchanged`."""
-        found = await self._stored(self._serdes.key_bytes(key), consistency)
-        return None if found is None else self._serdes.entry(found)
+        raw = self._serdes.key_bytes(key)
+        found = await self._stored(raw, consistency)
+        return None if found is None else self._serdes.entry(raw, found)
 
-    async def _stored(self, key: bytes, consistency: Consistency) -> TableEntry[bytes] | None:
+    async def _stored(self, key: bytes, consistency: Consistency) -> Found | None:
         await self._loaded()
         if consistency != "committed":
             await self._follower.catch_up(consistency)
-        return self._store.get(key)
+        return self._follower.get(key)
 
-    def _peek(self, key: bytes) -> TableEntry[bytes] | Literal[False] | None:
+    def _peek(self, key: bytes) -> Found | Literal[False] | None:
         """Return a key's entry, None if it has none, or False if the table cannot be read now.
 
         Any thread may call this.
@@ -166,28 +189,53 @@ class AsyncTable(Surface, Generic[K, V]):
         return len(self._store)
 
     def changes(self) -> AsyncIterator[Record[K, V]]:
-        """Iterate over new records from now on. Each is applied to the table before you receive it."""
-        return self._changes(dict(self._follower.positions))
+        """Iterate over new records from now on. Each is applied to the table before you receive it.
 
-    async def _changes(self, positions: dict[int, int]) -> AsyncIterator[Record[K, V]]:
-        await self._loaded()
-        positions = positions or dict(self._follower.positions)  # it was not loaded before
-        while True:  # once more whenever the topic has got partitions
-            positions = dict.fromkeys(self._follower.positions, 0) | positions
-            options = ConsumerOptions(
-                partitions=sorted(positions),
-                key_deserializer=self._serdes.key_deserializer,
-                value_deserializer=self._serdes.value_deserializer,
-            )
-            consumer: AsyncConsumer[K, V] = AsyncConsumer(self._connection, (self._topic,), options)
+        A record that cannot be deserialized raises DeserializationFailed once, and the same iterator then
+        continues after it. The iteration ends when the table is closed.
+        """
+        return self._changes()
+
+    def _changes(self) -> Changes[K, V]:
+        return Changes(self._until_closed(dict(self._follower.positions), was_open=not self._is_closed))
+
+    async def _until_closed(
+        self, positions: dict[int, int], *, was_open: bool
+    ) -> AsyncGenerator[Change[K, V], None]:
+        try:
+            await self._loaded()
+            positions = positions or dict(self._follower.positions)  # it was not loaded before
+            while not self._is_closed:  # once more whenever the topic has got partitions
+                positions = dict.fromkeys(self._follower.positions, 0) | positions
+                async with self._watching(positions) as consumer:
+                    while len(self._follower.positions) <= len(positions):
+                        for change in await next_changes(consumer):
+                            record = change if isinstance(change, Record) else change.record
+                            await self._follower.reach({record.partition: record.offset + 1})
+                            self._check_open()
+                            positions[record.partition] = record.offset + 1
+                            yield change
+        except errors.ClientClosed:
+            if not (was_open and self._is_closed):
+                raise
+
+    @asynccontextmanager
+    async def _watching(self, positions: dict[int, int]) -> AsyncIterator[AsyncConsumer[K, V]]:
+        """Open a consumer at these positions. Closing the table closes it."""
+        options = ConsumerOptions(
+            partitions=sorted(positions),
+            key_deserializer=self._serdes.key_deserializer,
+            value_deserializer=self._serdes.value_deserializer,
+        )
+        consumer: AsyncConsumer[K, V] = AsyncConsumer(self._connection, (self._topic,), options)
+        self._watchers.add(consumer)
+        try:
             async with consumer:
                 for partition, offset in positions.items():
                     await consumer.seek(self._topic, partition, offset)
-                while len(self._follower.positions) <= len(positions):
-                    for record in await consumer.getmany(_WAIT_MS):
-                        await self._follower.reach({record.partition: record.offset + 1})
-                        positions[record.partition] = record.offset + 1
-                        yield record
+                yield consumer
+        finally:
+            self._watchers.discard(consumer)
 
     # Writing.
 
@@ -198,6 +246,7 @@ class AsyncTable(Surface, Generic[K, V]):
 
         `if_unchanged` makes the write a compare-and-set: pass the result of entry(), even if it is None. If
         the key has changed since, nothing is written and GuardFailed is raised. False writes unconditionally.
+        An entry of a deleted topic counts as changed, whatever a recreated topic holds.
         """
         return await self._put(self._serdes.key_bytes(key), self._serdes.value_bytes(value), if_unchanged)
 
@@ -209,40 +258,61 @@ class AsyncTable(Surface, Generic[K, V]):
             partition = None if found is None else found.partition
             written = await self._producer().send(self._topic, content, raw, partition=partition)
         else:
-            written = await self._put_if(raw, content, _place_of(if_unchanged))
+            written = await self._put_if(raw, content, _expected(if_unchanged))
         if written.offset == UNKNOWN_OFFSET:  # the response was lost
             await self._follower.catch_up("linearizable")
         await self._follower.reach({written.partition: written.offset + 1})
         return written
 
-    async def _put_if(self, key: bytes, value: bytes | None, place: tuple[int, int] | None) -> RecordMetadata:
-        """Write a value only if the key's newest record is still at `place`, its (partition, offset)."""
+    async def _put_if(self, key: bytes, value: bytes | None, read: TableEntry[Any] | None) -> RecordMetadata:
+        """Write a value only if the key's newest record is still `read`. None requires that it has none."""
         follower, deadline = self._follower, self._connection.deadline()
-        if place is None:
-            count = await self._connection.topics.partitions(self._topic, deadline=deadline)
-            partition = partition_of_key(key, max(count, len(follower.positions)))
-        else:
-            partition = place[0]
+        is_caught_up = False
         while True:
-            found = self._store.get(key)
-            if (None if found is None else found.place) != place:
-                raise errors.GuardFailed(f"{self._topic}: the key {key!r} has changed since it was read")
+            partition = await self._partition_of(key, deadline) if read is None else read.partition
+            await self._loaded()  # it may have begun to reload
+            topic_id, found = follower.topic_id, self._store.get(key)
             try:
-                return await self._send_guarded(key, value, partition)
+                if _is_same(read, found, topic_id):
+                    return await self._send_guarded(key, value, partition)
+                if is_caught_up or _is_overwritten(read, found, topic_id):
+                    break
+                # The local copy may lack a write that was acknowledged before this call.
+                await current_topic(self._connection, self._topic, topic_id)
+                await follower.catch_up("linearizable")
+                is_caught_up = True
             except errors.GuardFailed as error:
                 if deadline.is_over:
                     raise
                 await follower.reach({partition: error.actual})
+            except errors.TopicReplaced as error:
+                if deadline.is_over or error.outcome_unknown:
+                    raise
+                self._connection.topics.forget(self._topic)
+                await follower.leave(topic_id)
+        raise errors.GuardFailed(f"{self._topic}: the key {key!r} has changed since it was read")
+
+    async def _partition_of(self, key: bytes, deadline: Deadline) -> int:
+        count = await self._connection.topics.partitions(self._topic, deadline=deadline)
+        return partition_of_key(key, max(count, len(self._follower.positions)))
 
     async def _send_guarded(self, key: bytes, value: bytes | None, partition: int) -> RecordMetadata:
-        """Write a value, or raise GuardFailed if the key may have changed since this table last read it."""
-        position = self._follower.positions.get(partition, 0)
+        """Write a value, or raise GuardFailed if the key may have changed since this table last read it.
+
+        Raises TopicReplaced if the table has yet to notice that its topic was recreated.
+        """
+        position, topic_id = self._follower.positions.get(partition, 0), self._follower.topic_id
         if not self._follower.has_key_guards:
-            return await self._producer().send(
-                self._topic, value, key, partition=partition, expected_end=position
+            send = partial(
+                self._producer().send, self._topic, value, key, partition=partition, expected_end=position
             )
+            with suppress(errors.Unsupported):  # the nodes are too old to check the id with the write
+                return await send(topic_id=topic_id or None)
+            await current_topic(self._connection, self._topic, topic_id)
+            return await send()
         async with self._transaction() as transaction:
             transaction.expect_unchanged(self._topic, partition, key, position)
+            transaction._content.guards[0].topic_id = topic_id
             transaction.send(self._topic, value, key, partition=partition)
         return transaction.result.records[0]
 
@@ -269,17 +339,40 @@ class AsyncTable(Surface, Generic[K, V]):
             changed: V | None = value
             return changed
 
-    async def _loaded(self) -> None:
+    def _check_open(self) -> None:
         if self._is_closed:
             raise errors.ClientClosed("the table is closed")
+
+    async def _loaded(self) -> None:
+        self._check_open()
         self._connection.check_usable()
         self._connection.consumers.add(self)
         await self._follower.loaded()
 
 
-def _place_of(entry: object) -> tuple[int, int] | None:
-    if entry is None:
-        return None
-    if not isinstance(entry, TableEntry):
+def _shown(key: bytes) -> str:
+    return repr(key[:_KEY_SHOWN_BYTES]) + ("..." if len(key) > _KEY_SHOWN_BYTES else "")
+
+
+def _expected(entry: object) -> TableEntry[Any] | None:
+    if entry is not None and not isinstance(entry, TableEntry):
         raise errors.WrongType(f"if_unchanged: expected the result of entry(), got {arguments.shown(entry)}")
-    return entry.place
+    return entry
+
+
+def _is_of_topic(read: TableEntry[Any], topic_id: int) -> bool:
+    """Return whether an entry may be of this topic. One that a program has built itself has no id."""
+    return not isinstance(read, TopicEntry) or read.topic_id in (0, topic_id)
+
+
+def _is_same(read: TableEntry[Any] | None, found: TableEntry[bytes] | None, topic_id: int) -> bool:
+    if read is None or found is None:
+        return read is found
+    return read.place == found.place and _is_of_topic(read, topic_id)
+
+
+def _is_overwritten(read: TableEntry[Any] | None, found: TableEntry[bytes] | None, topic_id: int) -> bool:
+    """Return whether the local copy has a later record than `read`, so that catching up cannot help."""
+    if read is None or found is None or not _is_of_topic(read, topic_id):
+        return False
+    return found.partition == read.partition and found.offset > read.offset
