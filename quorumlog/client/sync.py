@@ -13,7 +13,14 @@ import os
 import re
 import time
 import weakref
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import (
+    Awaitable,
+    Callable,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from contextlib import contextmanager, suppress
 from functools import partial
 from types import TracebackType
@@ -23,6 +30,7 @@ from typing import (
     Literal,
     Protocol,
     TypeVar,
+    overload,
 )
 
 from quorumlog.client.admin.comparing import Comparison, SegmentSum
@@ -43,8 +51,10 @@ from quorumlog.client.admin.describe_groups import (
     Group,
     GroupSummary,
 )
+from quorumlog.client.admin.groups import seek_warning
 from quorumlog.client.admin.tiering import OffsetRange, TieringStatus
 from quorumlog.client.admin.topic_limits import Cleanup
+from quorumlog.client.admin.trims import TrimPlan
 from quorumlog.client.aio import AsyncClient, connection_of
 from quorumlog.client.arrow.options import OnError, Values
 from quorumlog.client.arrow.ranges import Bound
@@ -70,7 +80,7 @@ from quorumlog.client.base.log_relay import log_relay
 from quorumlog.client.base.loop_thread import LoopThread, NextThread
 from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
 from quorumlog.client.base.records import K, Record, RecordBatch, V
-from quorumlog.client.base.surface import Surface, shorten
+from quorumlog.client.base.surface import Surface, shorten, warn_caller
 from quorumlog.client.base.topic_partition import Offsets, TopicPartition
 from quorumlog.client.base.wait_limit import WaitLimit
 from quorumlog.client.connection.connection import Connection
@@ -97,11 +107,11 @@ from quorumlog.client.queue.job import AsyncJob
 from quorumlog.client.queue.queue import AsyncQueue
 from quorumlog.client.queue.view import QueuedRecord, QueuePart
 from quorumlog.client.reads.paging import OffsetRead, RecordPage
+from quorumlog.client.table.changes import Changes
+from quorumlog.client.table.follower import Found
 from quorumlog.client.table.store import TableEntry
 from quorumlog.client.table.table import AsyncTable
-from quorumlog.client.transaction.commit import (
-    TransactionResult,
-)
+from quorumlog.client.transaction.commit import TransactionResult
 from quorumlog.client.transaction.handling import Handler
 from quorumlog.client.transaction.outbox import DELIVERY_TIMEOUT_MS, AsyncOutbox
 from quorumlog.client.transaction.processor import AsyncProcessor, ProcessorBatch
@@ -210,6 +220,8 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
         partition: int | None = None,
         timestamp_ms: Timestamp | None = None,
         expected_end: int | None = None,
+        *,
+        topic_id: int | None = None,
     ) -> RecordMetadata:
         """Send a record, wait for its acknowledgement, and return its metadata.
 
@@ -218,6 +230,8 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
         one partition at a time.
         `timestamp_ms`: milliseconds since the Unix epoch, or a datetime. The default is the current time.
         `expected_end`: append the record only if it gets this offset in `partition`, or raise GuardFailed.
+        `topic_id`: with `expected_end`, raise TopicReplaced if the topic has been recreated since it had this
+        id. Otherwise the condition can hold in the new topic by chance.
         Raises InvalidRequest (such as UnknownTopic or RecordTooLarge), TypeError, BufferTimeout,
         EncodingFailed, or DeliveryTimeout, whose `outcome_unknown` says whether the record may have been
         appended.
@@ -226,10 +240,10 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
             self._thread.check_process()
         record = self._producer._checked(value, key, headers, partition, timestamp_ms)
         try:
-            if is_ready and expected_end is None:
+            if is_ready and expected_end is None and topic_id is None:
                 metadata = self._inbox.send(topic, record)
             else:
-                end = None if expected_end is None else checked_end(expected_end, partition)
+                end = checked_end(expected_end, partition, topic_id)
                 metadata = self._thread.call(
                     self._producer._send, topic, record, end, limit=self._inbox.limit
                 )
@@ -255,7 +269,8 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
         arguments are those of send(); for `on_delivery`, see client.producer().
         """
         try:
-            if not (is_ready := self._thread.is_ready) or self._callbacks.backlog > _CALLBACK_BACKLOG_MAX:
+            is_ready = self._thread.is_ready
+            if not is_ready or len(self._callbacks.backlog) > _CALLBACK_BACKLOG_MAX:
                 _before_submit(self)
             if on_delivery is not None:
                 function("on_delivery", on_delivery)
@@ -396,7 +411,7 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
 def _before_submit(producer: Producer[Any, Any]) -> None:
     forking.notice_fork()
     producer._thread.check_process()
-    if producer._callbacks.backlog > _CALLBACK_BACKLOG_MAX:
+    if len(producer._callbacks.backlog) > _CALLBACK_BACKLOG_MAX:
         producer._callbacks.wait()
 
 
@@ -470,20 +485,18 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
 
     def __next__(self) -> Record[K, V]:
         while True:
-            while not (records := self._handover.records):
-                try:
-                    has_more = self._thread.call(self._consumer._hand_over, _AT_ONCE)
-                except QuorumlogError as error:
-                    shorten(error)
-                    raise
-                if not has_more:
-                    raise StopIteration
             try:
-                self._handover.given = record = records[0]
-                del records[0]
-            except IndexError:  # another thread has taken the last one
-                continue
-            return record
+                for record in self._handover.unread:
+                    return record
+            except IndexError:  # none is queued
+                pass
+            try:
+                has_more = self._thread.call(self._consumer._hand_over, _AT_ONCE)
+            except QuorumlogError as error:
+                shorten(error)
+                raise
+            if not has_more:
+                raise StopIteration
 
     def start(self) -> None:
         """Resolve the start offsets and begin fetching. The first read calls this if you do not."""
@@ -523,7 +536,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
             ahead = count * max(1, _AT_ONCE // count) if self._consumer._may_read_ahead else count
             wait_ms = WAIT_MS if timeout_ms is None else timeout_ms
             self._thread.call(self._consumer._hand_over, ahead, wait_ms, limit=_reads(self._consumer))
-        return self._handover.at_most(count, for_user=True)
+        return self._handover.give_records(count)
 
     def getbatch(self, timeout_ms: int | None = None, *, merged: bool = False) -> RecordBatch | None:
         """Return the next RecordBatch, or None at `end` or if none arrives within `timeout_ms`.
@@ -532,7 +545,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         """
         limit = None if timeout_ms is None else _reads(self._consumer)
         while self._thread.call(self._consumer._hand_over, None, timeout_ms, merged, limit=limit):
-            if (batch := self._handover.take_batch()) is not None:
+            if (batch := self._handover.give_batch()) is not None:
                 return batch
         return None
 
@@ -705,12 +718,17 @@ class Transaction(Surface, Generic[K, V]):
         """
         self._transaction.expect_end(topic, partition, offset)
 
-    def expect_unchanged(self, topic: str, partition: int, key: K, offset: int) -> None:
+    def expect_unchanged(
+        self, topic: str, partition: int | None = None, key: K | None = None, offset: int | None = None
+    ) -> None:
         """Commit only if no record at or after `offset` in the partition has this key.
 
         Pass the offset up to which you have read. Leaving the block raises GuardFailed if the key was
         written, or if the nodes cannot tell: they track only recent keys, and only in topics with
         `key_guards`.
+
+        `key` and `offset` are required. Without `partition`, the guard is on the partition that gets the key.
+        If you name one, and send() chooses another for the key, leaving the block raises InvalidRequest.
         """
         self._transaction.expect_unchanged(topic, partition, key, offset)
 
@@ -860,6 +878,9 @@ class Outbox(Surface, Generic[K, V]):
 
         Raises AlreadyDone if `mark` is not higher than all earlier marks, and ProducerFenced if another
         process has opened this outbox. After any other delivery error, reopen the outbox to continue.
+
+        If a row is refused, for example as too large, the earlier rows are stored and no later row is sent.
+        The error has the row's mark in `metadata["mark"]`.
         """
         self._thread.check_process()
         row, mark = self._outbox._checked(topic, value, key, headers, partition, timestamp_ms, mark)
@@ -1108,7 +1129,7 @@ class Table(Surface, Generic[K, V]):
         self._thread.end(self._table.close(), _must_run(self._table))
 
     def close(self) -> None:
-        """Stop following the topic and close the store."""
+        """Stop following the topic, end the iterations over changes(), and close the store."""
         self._thread.end(self._table.close(), _must_run(self._table))
 
     def get(self, key: K, *, consistency: Consistency = "committed") -> V | None:
@@ -1116,19 +1137,16 @@ class Table(Surface, Generic[K, V]):
 
         `consistency`: "committed" reads the local copy without a request; "session" first waits for this
         client's own writes; "linearizable" first waits for every write acknowledged before the call.
+        A deserializer's exception is raised as it is, with a note that names the key.
         """
-        entry = self.entry(key, consistency=consistency)
-        return None if entry is None else entry.value
+        raw, found = _looked_up(self, key, consistency)
+        value: V | None = None if found is None else self._table._serdes.value(raw, found[0].value)
+        return value
 
     def entry(self, key: K, *, consistency: Consistency = "committed") -> TableEntry[V] | None:
         """Like get(), but return a TableEntry, which put() accepts as `if_unchanged`."""
-        if not (is_ready := self._thread.is_ready):
-            self._thread.check_process()
-        raw = self._table._serdes.key_bytes(key)
-        found = self._table._peek(raw) if consistency == "committed" and is_ready else False
-        if found is False:
-            found = self._thread.call(self._table._stored, raw, consistency, limit=_reads(self._table))
-        return None if found is None else self._table._serdes.entry(found)
+        raw, found = _looked_up(self, key, consistency)
+        return None if found is None else self._table._serdes.entry(raw, found)
 
     def items(self) -> list[tuple[K, V]]:
         """Return all (key, value) pairs."""
@@ -1140,8 +1158,12 @@ class Table(Surface, Generic[K, V]):
         return self._thread.run(self._table.count(), _reads(self._table))
 
     def changes(self) -> Iterator[Record[K, V]]:
-        """Iterate over new records from now on. Each is applied to the table before you receive it."""
-        return _stepped(self._thread, self._table.changes())
+        """Iterate over new records from now on. Each is applied to the table before you receive it.
+
+        A record that cannot be deserialized raises DeserializationFailed once, and the same iterator then
+        continues after it. The iteration ends when the table is closed.
+        """
+        return _Changes(self._thread, self._table._changes())
 
     def put(
         self, key: K, value: V | None, *, if_unchanged: TableEntry[V] | Literal[False] | None = False
@@ -1150,6 +1172,7 @@ class Table(Surface, Generic[K, V]):
 
         `if_unchanged` makes the write a compare-and-set: pass the result of entry(), even if it is None. If
         the key has changed since, nothing is written and GuardFailed is raised. False writes unconditionally.
+        An entry of a deleted topic counts as changed, whatever a recreated topic holds.
         """
         self._thread.check_process()
         raw, content = self._table._serdes.key_bytes(key), self._table._serdes.value_bytes(value)
@@ -1174,12 +1197,37 @@ class Table(Surface, Generic[K, V]):
                 return value
 
 
-def _stepped(thread: LoopThread, records: AsyncIterator[Record[K, V]]) -> Iterator[Record[K, V]]:
-    async def step() -> Record[K, V]:
-        return await anext(records)
+def _looked_up(table: Table[K, Any], key: K, consistency: Consistency) -> tuple[bytes, Found | None]:
+    """Return a key as it is stored, and its entry. Usually that does not need the event loop."""
+    thread, twin = table._thread, table._table
+    if not (is_ready := thread.is_ready):
+        thread.check_process()
+    raw = twin._serdes.key_bytes(key)
+    found = twin._peek(raw) if consistency == "committed" and is_ready else False
+    if found is False:
+        found = thread.call(twin._stored, raw, consistency, limit=_reads(twin))
+    return raw, found
 
-    while True:
-        yield thread.run(step())
+
+class _Changes(Generic[K, V]):
+    """The iterator of Table.changes(). Unlike a generator, it can continue after an error."""
+
+    def __init__(self, thread: LoopThread, changes: Changes[K, V]) -> None:
+        self._thread = thread
+        self._changes = changes
+
+    def __iter__(self) -> _Changes[K, V]:
+        return self
+
+    def __next__(self) -> Record[K, V]:
+        try:
+            return self._thread.call(self._changes.__anext__)
+        except StopAsyncIteration:
+            raise StopIteration from None
+
+    def close(self) -> None:
+        """End the iteration, and close its consumer."""
+        self._thread.end(self._changes.aclose(), None)
 
 
 def _stop_dropped(producer: AsyncProducer) -> None:
@@ -1319,6 +1367,8 @@ class Client(Surface):
         partition: int | None = None,
         timestamp_ms: Timestamp | None = None,
         expected_end: int | None = None,
+        *,
+        topic_id: int | None = None,
     ) -> RecordMetadata:
         """Append a record, wait for its acknowledgement, and return its position.
 
@@ -1330,7 +1380,9 @@ class Client(Surface):
             # Threads that get here together each make one. All but the last are closed after their call.
             producer = self._appender = self.producer()
             weakref.finalize(producer, _stop_dropped, producer._producer).atexit = False
-        return producer.send(topic, value, key, headers, partition, timestamp_ms, expected_end)
+        return producer.send(
+            topic, value, key, headers, partition, timestamp_ms, expected_end, topic_id=topic_id
+        )
 
     def read(
         self,
@@ -1341,17 +1393,20 @@ class Client(Surface):
         from_node: str | None = None,
         consistency: Consistency = "session",
         after: After = None,
+        topic_id: int | None = None,
     ) -> Record:
         """Return the record at an offset, and never another one.
 
         `partition`: required if the topic has several.
         `from_node`, `consistency`, `after`: as for consumer(). By default, any replica that has this client's
         own writes serves the read.
+        `topic_id`: raise TopicReplaced if the topic has been recreated since it had this id, because its
+        offsets have then restarted. A RecordPage and a Topic have the id.
         Raises RecordTrimmed, RecordLost or RecordNotYetReadable if the offset is outside the readable
         records, and NoRecord if its record was redacted, compacted or aborted. Raises Unsupported if the
         nodes are older than 0.6.0.
         """
-        read = OffsetRead(topic, offset, 1, partition, from_node, consistency, after, is_exact=True)
+        read = OffsetRead(topic, offset, 1, partition, from_node, consistency, after, topic_id, is_exact=True)
         self._finish_read(read)
         return read.records[0]
 
@@ -1365,6 +1420,7 @@ class Client(Surface):
         from_node: str | None = None,
         consistency: Consistency = "session",
         after: After = None,
+        topic_id: int | None = None,
     ) -> RecordPage:
         """Return up to `count` records from an offset on, and the offset at which to continue.
 
@@ -1372,7 +1428,7 @@ class Client(Surface):
         not wait for more; once it holds about 16 MiB; and before an offset that would raise an error.
         The other arguments and errors are those of read(), except NoRecord.
         """
-        read = OffsetRead(topic, offset, count, partition, from_node, consistency, after)
+        read = OffsetRead(topic, offset, count, partition, from_node, consistency, after, topic_id)
         self._finish_read(read)
         return read.page()
 
@@ -1871,10 +1927,13 @@ class Client(Surface):
         local_retention: Duration | None = None,
         local_retention_bytes: int | str | None = None,
         config: Mapping[str, Any] | None = None,
+        topic_id: int | None = None,
     ) -> Topic:
         """Change the given settings of a topic; see create_topic(). 0 or "0s" removes a limit.
 
         Records beyond a new limit become unreadable within seconds. Raises UnknownTopic.
+
+        `topic_id`: raise TopicReplaced if the topic has been recreated since it had this id.
         """
         return self._thread.run(
             self._client.alter_topic(
@@ -1892,6 +1951,7 @@ class Client(Surface):
                 local_retention=local_retention,
                 local_retention_bytes=local_retention_bytes,
                 config=config,
+                topic_id=topic_id,
             ),
             _write(self._client),
         )
@@ -1914,24 +1974,57 @@ class Client(Surface):
             self._client.add_partitions(name, partitions, force=force), _write(self._client)
         )
 
-    def trim_topic(self, name: str, before: Start, *, partition: int | None = None) -> Topic:
-        """Delete the records before a position, in one partition or in all. Raises UnknownTopic.
+    @overload
+    def trim_topic(
+        self,
+        name: str,
+        before: Start | TrimPlan,
+        *,
+        partition: int | None = None,
+        dry_run: Literal[False] = False,
+    ) -> Topic: ...
 
-        `before` takes the same forms as a consumer's `start`. The records become unreadable immediately.
+    @overload
+    def trim_topic(
+        self, name: str, before: Start | TrimPlan, *, partition: int | None = None, dry_run: Literal[True]
+    ) -> TrimPlan: ...
+
+    @overload
+    def trim_topic(
+        self, name: str, before: Start | TrimPlan, *, partition: int | None = None, dry_run: bool
+    ) -> Topic | TrimPlan: ...
+
+    def trim_topic(
+        self, name: str, before: Start | TrimPlan, *, partition: int | None = None, dry_run: bool = False
+    ) -> Topic | TrimPlan:
+        """Delete the records before a position, in one partition or in all, and return the topic.
+
+        The records become unreadable immediately.
+
+        `before`: any form of a consumer's `start`, except a negative age. A time over a minute ahead, or an
+        offset beyond the end of every partition, deletes all records after a FutureWarning; pass "latest" if
+        you mean that.
+        `dry_run`: delete nothing, and return a TrimPlan. Pass that as `before` to delete exactly its records.
+        Raises UnknownTopic, or TopicReplaced if the topic of a plan has been recreated.
         """
-        return self._thread.run(
-            self._client.trim_topic(name, before, partition=partition), _write(self._client)
-        )
+        client = self._client
+        plan, warning = self._thread.call(client._plan_trim, name, before, partition, limit=_reads(client))
+        warn_caller(warning)
+        return plan if dry_run else self._thread.call(client._apply_trim, plan, limit=_write(client))
 
-    def redact(self, name: str, partition: int, offset: int) -> Topic:
+    def redact(self, name: str, partition: int, offset: int, *, topic_id: int | None = None) -> Topic:
         """Erase one record permanently, for example personal data. Raises UnknownTopic or InvalidRequest.
 
         A node stops serving the record once it has applied the redaction, and removes the bytes from disk
         soon after. In a compacted topic, older records with the same key are erased too, and earlier
         compactions can no longer be undone. Backups and other topics may still contain the record.
         If the record is in a malformed batch, the whole batch is erased, and a warning is logged.
+
+        `topic_id`: raise TopicReplaced if the topic has been recreated since it had this id.
         """
-        return self._thread.run(self._client.redact(name, partition, offset), _write(self._client))
+        return self._thread.run(
+            self._client.redact(name, partition, offset, topic_id=topic_id), _write(self._client)
+        )
 
     def ensure_topic(
         self,
@@ -1974,9 +2067,12 @@ class Client(Surface):
             _write(self._client),
         )
 
-    def delete_topic(self, name: str) -> None:
-        """Delete a topic and its records. Raises UnknownTopic."""
-        self._thread.run(self._client.delete_topic(name), _write(self._client))
+    def delete_topic(self, name: str, *, topic_id: int | None = None) -> None:
+        """Delete a topic and its records. Raises UnknownTopic.
+
+        `topic_id`: raise TopicReplaced if the topic has been recreated since it had this id.
+        """
+        self._thread.run(self._client.delete_topic(name, topic_id=topic_id), _write(self._client))
 
     def describe_topic(self, name: str, *, consistency: Consistency = "session") -> Topic:
         """Return a topic's settings, partitions and offsets. Raises UnknownTopic."""
@@ -2031,8 +2127,12 @@ class Client(Surface):
         `to` is a mapping from (topic, partition) to an offset, or any form of a consumer's `start`. The
         latter applies to all partitions of `topics`, by default those of the group. Records that the
         consumers have already received can no longer be committed.
+
+        A negative age, or an offset beyond a partition's end, raises InvalidRequest. A time over a minute
+        ahead skips all records after a FutureWarning; pass "latest" if you mean that.
         """
-        return self._thread.run(self._client.seek_group(name, to, topics=topics), _write(self._client))
+        warn_caller(seek_warning(to))
+        return self._thread.call(self._client._seek_group, name, to, topics, limit=_write(self._client))
 
     def group_offsets_at(
         self, name: str, to: Start, *, topics: Iterable[str] | None = None

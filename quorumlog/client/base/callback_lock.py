@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import weakref
+from _weakref import _remove_dead_weakref  # type: ignore[attr-defined]
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from threading import RLock
@@ -38,9 +39,9 @@ def lock_of(function: object, locks: _Locks = _function_locks) -> RLock:
     owner = getattr(function, "__self__", None)  # each access to a method creates a new object
     key = id(function) if owner is None else (id(owner), getattr(function, "__name__", ""))
 
-    def discard(reference: weakref.ref[RLock]) -> None:
-        if key in locks and locks[key] is reference:
-            del locks[key]
+    def discard(_: weakref.ref[RLock]) -> None:
+        # As in WeakValueDictionary. A test and then `del` could remove a lock that a thread has just added.
+        _remove_dead_weakref(locks, key)
 
     while True:
         new = RLock()

@@ -11,6 +11,7 @@ import time
 import traceback
 import weakref
 from _queue import Empty, SimpleQueue  # gevent replaces that of `queue`
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -42,14 +43,15 @@ class CallbackThread:
         _instances.add(weakref.ref(self, _instances.discard))
 
     def _reset(self) -> None:
-        self.backlog = 0  # functions that are queued or running
+        # One item for each function that is queued or running. Two threads change it, and `+=` is not atomic.
+        self.backlog: deque[None] = deque()
         self._is_abandoned = False
         self._queue: SimpleQueue[Callable[[], object]] = SimpleQueue()
         self._serving = threading.Lock()  # held while a thread serves the queue
 
     def submit(self, function: Callable[[], object]) -> None:
         """Queue a function. This never blocks."""
-        self.backlog += 1
+        self.backlog.append(None)
         self._queue.put(function)
         if self._serving.locked():
             return
@@ -108,7 +110,8 @@ class CallbackThread:
         except BaseException:  # noqa: BLE001 - not logged, because it may come from a logging handler
             with suppress(OSError, ValueError):
                 traceback.print_exc()
-        self.backlog -= 1
+        with suppress(IndexError):  # the function has forked, and this is the child
+            self.backlog.pop()
 
 
 _instances: set[weakref.ref[CallbackThread]] = set()  # not a WeakSet, whose iteration is not thread-safe

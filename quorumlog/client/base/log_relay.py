@@ -28,7 +28,8 @@ class LogRelay:
     def __init__(self) -> None:
         self._thread = CallbackThread("quorumlog-logging")
         self._handling: logging.LogRecord | None = None
-        self._dropped = 0
+        self._dropped = 0  # only the event loop changes it
+        self._reported = 0  # of the dropped records; only the handlers' thread changes it
 
     def install(self) -> None:
         """Add this filter to the loggers used on the event loop. Repeat after imports that add loggers."""
@@ -48,7 +49,7 @@ class LogRelay:
             return True
         if (cause := _cause.get()) is not None and cause is self._handling:
             return False  # a handler that uses a client would feed itself indefinitely
-        if self._thread.backlog < BACKLOG_MAX:
+        if len(self._thread.backlog) < BACKLOG_MAX:
             self._thread.submit(partial(copy_context().run, self._handle, record))
         else:
             self._dropped += 1
@@ -59,8 +60,9 @@ class LogRelay:
         self._handling = record
         try:
             logging.getLogger(record.name).handle(record)
-            if self._dropped and self._thread.backlog <= BACKLOG_MAX // 2:
-                dropped, self._dropped = self._dropped, 0
+            dropped = self._dropped - self._reported
+            if dropped and len(self._thread.backlog) <= BACKLOG_MAX // 2:
+                self._reported += dropped
                 log = logging.getLogger("quorumlog.client")
                 log.warning("dropped %d log records because a logging handler is too slow", dropped)
         finally:

@@ -276,11 +276,10 @@ class AsyncConsumer(Surface, Generic[K, V]):
         try:
             if self._membership is not None:
                 await self._membership.turn()  # first: a rebalance may replace the records meanwhile
-            while not (records := self._core.handover.records):
+            while not self._core.handover.records:
                 if not await self._taken(partial(self._core.hand_over, _AT_ONCE, _AT_ONCE_BYTES)):
                     raise StopAsyncIteration
-            self._core.handover.given = record = records.popleft()
-            return record
+            return next(self._core.handover.unread)
         except QuorumlogError as error:
             shorten(error)
             raise

@@ -236,7 +236,7 @@ class ConsumerCore(Generic[K, V]):
 
     def revoke(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
         """Unassign partitions and return their positions, where the next consumer begins."""
-        positions = {partition: self.position(partition) for partition in partitions}
+        positions = {partition: self._take_back(partition) for partition in dict.fromkeys(partitions)}
         self._buffer.drop(*(self.cursors[partition] for partition in positions))
         for partition in positions:
             self._clear(partition)
@@ -361,11 +361,10 @@ class ConsumerCore(Generic[K, V]):
         return self.staging.take(max_records)
 
     def _take(self, max_records: int, max_bytes: int) -> list[Record[K, V]]:
-        if (batch := self.handover.batch) is not None:
+        if (batch := self.handover.take_batch()) is not None:
             if self._open is not None:  # the merged batch that it was taken from
                 batch = self._open.rest(batch.offsets[0])
             self._open = OpenBatch(batch, self._deserializers)
-            self.handover.batch = None
         taken = self.handover.at_most(max_records)
         bytes_left = min(max_bytes, BATCH_BYTES_MAX)
         while len(taken) < max_records and self._obstacle is None:
@@ -381,8 +380,7 @@ class ConsumerCore(Generic[K, V]):
     def take_batch(self, merged: bool = False) -> RecordBatch | None:
         """Return the undelivered records of the next buffered batch, or None. Raises UnreadableBatch."""
         self._pass_obstacle()
-        if self.handover.batch is not None:
-            batch, self.handover.batch = self.handover.batch, None
+        if (batch := self.handover.take_batch()) is not None:
             if merged or batch.columns.parts is None:
                 return batch
             self._open = OpenBatch(batch, self._deserializers)  # an interrupted read left it uncut
@@ -400,14 +398,17 @@ class ConsumerCore(Generic[K, V]):
 
     def hand_over(self, max_records: int, max_bytes: int = sys.maxsize) -> bool:
         """Queue up to `max_records` records for the application thread. Return False if there are none."""
-        if not self.handover.records:
-            self.handover.put(self.take(max_records, max_bytes))
-        return bool(self.handover.records)
+        if self.handover.records:
+            return True
+        records = self.take(max_records, max_bytes)
+        self.handover.put(records)
+        return bool(records)  # other threads may have emptied the queue already
 
     def hand_over_batch(self, merged: bool = False) -> bool:
         """Leave the next batch for the user's thread to collect. Return False if there is none."""
-        self.handover.batch = self.take_batch(merged)
-        return self.handover.batch is not None
+        if (batch := self.take_batch(merged)) is not None:
+            self.handover.put_batch(batch)
+        return batch is not None
 
     # For metrics, from any thread.
 
@@ -456,9 +457,14 @@ class ConsumerCore(Generic[K, V]):
         if self._unpacking is not None and self._unpacking.cursor is cursor:
             self._unpacking = None
 
+    def _take_back(self, partition: TopicPartition) -> int:
+        """Discard a partition's queued records, and return its position, which no thread can then advance."""
+        dropped = self.handover.drop(partition)
+        return self.taken(partition) if dropped is None else dropped
+
     def _rewind(self, partition: TopicPartition) -> None:
         """Discard a partition's fetched records, so that reading resumes at the user's position."""
-        cursor = self.cursors[partition].at(self.position(partition))
+        cursor = self.cursors[partition].at(self._take_back(partition))
         self._clear(partition)
         self.cursors[partition] = cursor
 
@@ -501,13 +507,15 @@ class ConsumerCore(Generic[K, V]):
 
     def _put_back(self) -> None:
         """Undo the splitting of a batch into single records, so its unread rest can be read as a batch."""
-        first = next(iter(self.handover.records), None) or self.staging.first
+        first = next(iter(self.handover.records.copy()), None) or self.staging.first
         if first is None:
             return
         if self._obstacle is None and self._open is not None and self._open.holds(first):
-            self._open = OpenBatch(self._open.rest(first.offset), self._deserializers)
-            self.handover.records.clear()
-            self.staging.drop(self._open.partition)
+            partition = self._open.partition
+            if (offset := self.handover.drop(partition)) is None:
+                offset = self.staging.offsets.get(partition)
+            self._open = OpenBatch(self._open.rest(offset), self._deserializers)
+            self.staging.drop(partition)
         held = [*self.handover.partitions, *map(TopicPartition._make, self.staging.offsets)]
         for partition in dict.fromkeys(held):  # their batches are gone: fetch them again
             self._rewind(partition)

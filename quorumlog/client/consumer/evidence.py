@@ -15,7 +15,7 @@ from __future__ import annotations
 import logging
 import sys
 import threading
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence, Sized
 from dataclasses import fields
 from enum import Enum
 from itertools import chain
@@ -48,12 +48,12 @@ class Ending(Enum):
 
 
 class Traversal:
-    """Tracks how much of a batch of `size` records the application has read."""
+    """Tracks how much of a batch the application has read. `records` may be filled afterwards."""
 
-    __slots__ = ("_indexed", "_is_finished", "_items", "_size")
+    __slots__ = ("_indexed", "_is_finished", "_items", "_records")
 
-    def __init__(self, size: int) -> None:
-        self._size = size
+    def __init__(self, records: Sized) -> None:
+        self._records = records
         self._is_finished: bool | None = None  # of the latest iteration; None: there was none
         self._indexed: set[int] = set()
         self._items: Iterator[Any] = iter(())  # of the latest iteration
@@ -70,9 +70,9 @@ class Traversal:
     def index(self, index: SupportsIndex | slice) -> None:
         """Record which items the application has accessed as `batch[index]`."""
         if isinstance(index, slice):
-            self._indexed.update(range(self._size)[index])
+            self._indexed.update(range(len(self._records))[index])
         else:
-            self._indexed.add(index.__index__() % self._size)
+            self._indexed.add(index.__index__() % len(self._records))
 
     @property
     def progress(self) -> tuple[int, int]:
@@ -89,7 +89,7 @@ class Traversal:
         For a consumer's first batch (`is_first`), accessing every record by index also counts.
         """
         if self._is_finished is None:
-            return is_first and len(self._indexed) >= self._size
+            return is_first and len(self._indexed) >= len(self._records)
         return self._is_finished
 
 
@@ -134,7 +134,7 @@ class TraversedBatch(RecordBatch):
 
     def __new__(cls, *arguments: Any, **keywords: Any) -> TraversedBatch:
         made = object.__new__(cls)
-        object.__setattr__(made, "_traversal", Traversal(sys.maxsize))  # a copy proves nothing
+        object.__setattr__(made, "_traversal", Traversal(range(sys.maxsize)))  # a copy proves nothing
         return made
 
     @property

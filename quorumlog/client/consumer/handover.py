@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Iterable, Iterator, Sequence
-from itertools import islice
-from typing import Generic
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import filterfalse, islice, repeat
+from typing import Any, Generic, TypeAlias, TypeVar
 
 from quorumlog.client.base.records import K, Record, RecordBatch, V
 from quorumlog.client.base.topic_partition import TopicPartition
@@ -16,6 +17,22 @@ from quorumlog.client.consumer.evidence import (
     TraversedList,
 )
 
+_Item = TypeVar("_Item")
+_Delivery: TypeAlias = Record[K, V] | RecordBatch | list[Record[K, V]]
+
+
+def _popping(queue: deque[_Item]) -> Iterator[_Item]:
+    """Return an iterator that removes the first item at each step, or raises IndexError if there is none."""
+    return map(deque.popleft, repeat(queue))
+
+
+def _popped(queue: deque[_Item], count: int | None = None) -> list[_Item]:
+    """Remove and return the first `count` items, by default all, in one atomic step."""
+    items: list[_Item] = []
+    with suppress(IndexError):
+        items += islice(_popping(queue), count)
+    return items
+
 
 class Handover(Generic[K, V]):
     """A lock-free queue that passes records, or one batch, from the event loop to application threads.
@@ -23,20 +40,25 @@ class Handover(Generic[K, V]):
     The event loop adds records only when the queue is empty. `given` keeps the records last returned to the
     application, so that a consumer group does not commit them while they are being processed.
 
-    Records are removed by one assignment or `del`, never by a function call such as pop(). Python can raise
-    KeyboardInterrupt or switch threads at any call, which could lose a record or deliver it twice.
+    - A record belongs to whoever pops it. What a thread has only looked at may be gone at its next step.
+    - One atomic step pops a record and stores it in `given`, so a commit always finds it in one of the two.
+      The step consists of built-in iterators, so no debugger or tracer can run Python code inside it.
+    - An application thread takes that step with `for` or `+=`, and then returns without calling anything.
+      Python raises KeyboardInterrupt when a call ends, and the record would be lost. That rules out next(),
+      popleft(), and the release of a lock.
     """
 
     __slots__ = (
+        "_batch",
+        "_given",
         "_is_concluded",
         "_traversal",
-        "batch",
         "first",
-        "given",
         "is_looping",
         "is_watched",
         "lacks_progress",
         "records",
+        "unread",
     )
 
     def __init__(self) -> None:
@@ -46,56 +68,114 @@ class Handover(Generic[K, V]):
         self._traversal: Traversal | None = None  # of the latest batch
         self._is_concluded = False
         self.lacks_progress = False  # the application exited normally without processing its first delivery
+        self._given: deque[_Delivery[K, V] | None] = deque([None], maxlen=1)
+        self._batch: deque[RecordBatch] = deque()  # a new one for each batch
         self.records: deque[Record[K, V]] = deque()
-        self.batch: RecordBatch | None = None
-        self.given: Record[K, V] | RecordBatch | list[Record[K, V]] | None = None
+        # Each step gives the next record to the application, or raises IndexError if none is queued.
+        self.unread: Iterator[Record[K, V]] = self._giving(self.records)
 
     def __bool__(self) -> bool:
-        return bool(self.records) or self.batch is not None
+        return bool(self.records or self._batch)
 
-    def put(self, records: Iterable[Record[K, V]]) -> None:
+    @property
+    def given(self) -> _Delivery[K, V] | None:
+        """What the application has received last, until it asks for more."""
+        return self._given[0]
+
+    @given.setter
+    def given(self, delivery: _Delivery[K, V] | None) -> None:
+        self._given.append(delivery)
+
+    @property
+    def batch(self) -> RecordBatch | None:
+        """The batch that is queued for the application, if any."""
+        return next(iter(self._batch.copy()), None)
+
+    def _giving(self, queue: deque[Any]) -> Iterator[Any]:
+        # append() returns None, so the filter lets every item pass.
+        return filterfalse(self._given.append, _popping(queue))
+
+    # In an application thread.
+
+    def give_records(self, count: int) -> list[Record[K, V]]:
+        """Remove and return up to `count` of the queued records, in order."""
+        given: list[Record[K, V]] = []
+        taken = self._tracked(given) if self.is_watched else []
+        self._given.append(given)  # first, so that the records are in it as soon as they leave the queue
+        try:  # noqa: SIM105 - the exit of suppress() is a call
+            given += islice(_popping(self.records), count)
+        except IndexError:
+            pass
+        taken += given
+        return taken
+
+    def give_batch(self) -> RecordBatch | None:
+        """Remove and return the queued batch, or None if another thread took or discarded it."""
+        queue = self._batch
+        try:
+            taken = self.view_of(queue[0])
+            for _ in self._giving(queue):
+                return taken
+        except IndexError:
+            pass
+        return None
+
+    def withdraw(self) -> None:
+        """Discard the queued records, including those that drop() is about to put back. Thread-safe."""
+        records: deque[Record[K, V]] = deque()
+        self.unread = self._giving(records)
+        self.records = records
+
+    # On the event loop.
+
+    def put(self, records: Sequence[Record[K, V]]) -> None:
         """Queue records for the application's next read."""
         assert not self
-        self.records = deque(records)
+        self.records.extend(records)
 
-    def at_most(self, count: int, *, for_user: bool = False) -> list[Record[K, V]]:
-        """Remove and return up to `count` of the records that are ready for the application, in order."""
-        while records := self.records:
-            try:  # not suppress(), whose exit is a call
-                given, rest = list(islice(records, count)), deque(islice(records, count, None))
-                taken = self.copy_of(given) if for_user else given
-                if self.records is records and records[0] is given[0]:
-                    self.given = given  # first, so that it is never in neither place
-                    self.records = rest
-                    return taken
-            except (IndexError, RuntimeError):  # another thread was faster
-                continue
-        return []
+    def put_batch(self, batch: RecordBatch) -> None:
+        """Queue a batch for the application's next read."""
+        self._batch = deque([batch])
+
+    def at_most(self, count: int) -> list[Record[K, V]]:
+        """Remove and return up to `count` of the queued records, in order."""
+        if not self.records:
+            return []
+        taken = _popped(self.records, count)
+        self.given = taken
+        return taken
 
     def take_batch(self) -> RecordBatch | None:
-        """Remove and return the queued batch, or None if another thread took or discarded it."""
-        if (batch := self.batch) is None:
+        """Remove and return the queued batch, unless a thread has taken it."""
+        taken = _popped(self._batch) if self._batch else None
+        return taken[0] if taken else None
+
+    def drop(self, partition: TopicPartition) -> int | None:
+        """Discard a partition's queued records. Return the offset of the first, or None if there was none."""
+        batch, records = self.batch, self.records
+        if batch is not None and (batch.topic, batch.partition) == partition:
+            return None if self.take_batch() is None else batch.offsets[0]
+        if self.next_offset(partition) is None:
             return None
-        taken = self.view_of(batch)
-        if self.batch is not batch:
-            return None
-        self.given = batch
-        self.batch = None
-        return taken
+        # A thread that finds the queue empty meanwhile asks the event loop, and so waits for the rest.
+        queued = _popped(records)
+        records.extend([each for each in queued if (each.topic, each.partition) != partition])
+        return next((each.offset for each in queued if (each.topic, each.partition) == partition), None)
 
     def copy_of(self, records: list[Record[K, V]]) -> list[Record[K, V]]:
         """Copy a list of records for the application. With auto-commit, the copy tracks what is read."""
-        if not (self.is_watched and records):
-            return records.copy()
-        self._traversal = Traversal(len(records))
-        return TraversedList(records, self._traversal)
+        return self._tracked(records) if self.is_watched and records else records.copy()
+
+    def _tracked(self, records: list[Record[K, V]]) -> list[Record[K, V]]:
+        self._traversal = traversal = Traversal(records)
+        return TraversedList(records, traversal)
 
     def view_of(self, batch: RecordBatch) -> RecordBatch:
         """Return a batch for the application. With auto-commit, wrap it to track what is read."""
         if not self.is_watched:
             return batch
-        self._traversal = Traversal(len(batch))
-        return TraversedBatch.of(batch, self._traversal)
+        self._traversal = traversal = Traversal(range(len(batch)))
+        return TraversedBatch.of(batch, traversal)
 
     def watch(self, traversal: Traversal) -> None:
         """Use `traversal` to track how much of the current batch the application has read."""
@@ -108,7 +188,7 @@ class Handover(Generic[K, V]):
     def conclude(self, ending: Ending) -> None:
         """On close, decide whether the last returned record or batch counts as processed, for auto-commit."""
         given, is_concluded, self._is_concluded = self.given, self._is_concluded, True
-        if is_concluded or given is None or ending is Ending.FAILURE or not self.is_watched:
+        if is_concluded or not given or ending is Ending.FAILURE or not self.is_watched:
             return
         is_first = (given[0] if isinstance(given, list) else given) is self.first
         if isinstance(given, Record):
@@ -140,26 +220,12 @@ class Handover(Generic[K, V]):
             counts[batch.topic, batch.partition] += len(batch)
         return counts
 
-    def drop(self, partition: TopicPartition) -> None:
-        """Discard a partition's records that are waiting for the application to read them."""
-        if self.batch is not None and (self.batch.topic, self.batch.partition) == partition:
-            self.batch = None
-        while records := self.records:
-            try:
-                seen = list(records)
-                rest = deque(each for each in seen if (each.topic, each.partition) != partition)
-                if self.records is records and records[0] is seen[0]:  # no thread has taken one meanwhile
-                    self.records = rest
-                    return
-            except IndexError:
-                continue
-
     @property
     def waiting(self) -> Sequence[Record[K, V]] | RecordBatch:
         """The records or batch that are waiting for the user."""
-        return list(self.records) if self.batch is None else self.batch
+        batch = self.batch
+        return list(self.records) if batch is None else batch
 
     def _all(self) -> Iterator[Record[K, V] | RecordBatch]:
         yield from list(self.records)
-        if self.batch is not None:
-            yield self.batch
+        yield from list(self._batch)

@@ -215,11 +215,12 @@ class ProducerCore:
 
     def batches(self) -> Iterator[Batch]:
         """Iterate over the batches that are neither acknowledged nor failed."""
-        for stream in list(
-            self._active.values()
-        ):  # copy in one step: a blocking producer counts from its own thread
-            waiting = [*stream.window, *stream.closed, *([stream.open] if stream.open else [])]
-            yield from (batch for batch in waiting if not batch.done)
+        # A blocking producer counts from its own thread, so each attribute is read once, in one step.
+        for stream in list(self._active.values()):
+            gathering = stream.open
+            closed = [*stream.closed]  # before the window, to which its batches move
+            waiting = dict.fromkeys([*stream.window, *closed, gathering])
+            yield from (batch for batch in waiting if batch is not None and not batch.done)
 
     def add(
         self,
@@ -590,6 +591,8 @@ class ProducerCore:
                 layout: tuple[int, int] = prepared_for(batch.slot) if len(batch.slots) == 1 else batch.layout
                 if is_changed:  # only its own partition can tell whether it has the batch
                     layout = layout[0], 0
+                if batch.expected_topic_id:
+                    layout = batch.expected_topic_id, 0
                 return batch, topic_batch(
                     batch.topic, batch.partition, header, batch.body, batch.expected_end, layout
                 )
@@ -654,7 +657,10 @@ class ProducerCore:
         if self.on_refusal is not None:
             self.on_refusal(error.metadata)
         if isinstance(error, errors.TopicReplaced):
-            stream.outdated(batch, Layout.of_refusal(error))
+            if batch.expected_topic_id:
+                stream.refused(batch, error)
+            else:
+                stream.outdated(batch, Layout.of_refusal(error))
             self._layout_changed(batch.topic, Layout.of_refusal(error))
             self.on_outdated(error)
             return

@@ -88,7 +88,9 @@ class Inbox:
         # The entries' fields, flattened. Tuples waiting here would add a quarter to submit()'s time in
         # garbage collection.
         self._entries: list[Any] = []
-        self._size = 0  # of the entries, as the buffer counts them; may be off by one record for each thread
+        # An estimate of the entries' size, for backpressure. Threads may overwrite each other's changes, and
+        # the next drain() corrects that.
+        self._size = 0
         self._is_polled = False  # _poll() is scheduled
         self._tickets = itertools.count()
         self._receipts: Receipts | None = None  # made by a caller, dropped by drain()

@@ -103,6 +103,6 @@ def _part_done(batch: Batch, parts: Sequence[Batch]) -> None:
     if not all(part.done for part in parts):
         return
     leaves = [batch.place_of(position)[0] for position in range(batch.count)]
-    batch.told += sum(leaf.error is None for leaf in leaves)  # flush() reports only the others
+    batch.mark_told(sum(leaf.error is None for leaf in leaves))  # flush() reports only the others
     error = next((part.error for part in parts if part.error is not None), None)
     batch.finish(None if error else parts[0].first, error)

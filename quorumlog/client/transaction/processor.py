@@ -51,7 +51,7 @@ class ProcessorBatch(Sequence[Record[K, V]], Generic[K, V]):
         self._records = records
         self.transaction = transaction
         self._span = span
-        self._traversal = Traversal(len(records))
+        self._traversal = Traversal(range(len(records)))
 
     @overload
     def __getitem__(self, index: int) -> Record[K, V]: ...

@@ -384,7 +384,7 @@ def test_undelivered_records_that_no_task_awaits_are_kept_for_flush() -> None:
     world.add(b"2")
     world.send()
     world.answer(refuse="BAD_BATCH")
-    batch.told = 1
+    batch.mark_told(1)
     count, reasons = world.core.take_undelivered()
     assert count == 1
     assert isinstance(reasons[0], errors.InvalidBatch)

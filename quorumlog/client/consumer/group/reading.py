@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
@@ -79,7 +78,7 @@ class GroupReading:
 
     def withdraw(self) -> None:
         """Discard the records queued for the application, so that its next read checks the assignment."""
-        self._core.handover.records = deque()
+        self._core.handover.withdraw()
 
     def moved(self, partition: TopicPartition) -> None:
         """Note a seek, so that records delivered before it do not affect the offset to commit."""

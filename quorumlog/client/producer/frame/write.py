@@ -96,7 +96,7 @@ class FrameWrite:
         for batch in batches:
             await ended(batch)
         for batch in batches:
-            batch.told = batch.count  # flush() need not raise it again
+            batch.mark_told(batch.count)  # flush() need not raise it again
         try:
             self._collect()
         except errors.QuorumlogError as error:
