@@ -7,7 +7,7 @@ import time
 from contextvars import Context
 from dataclasses import dataclass, field
 from types import TracebackType
-from typing import Final, Generic
+from typing import Final, Generic, TypeAlias
 
 from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.arguments import HeadersArgument, Timestamp
@@ -25,6 +25,12 @@ from quorumlog.proto.tasks import spawn
 
 ROWS_MAX: Final = 4_096  # in one transaction
 DELIVERY_TIMEOUT_MS: Final = 120_000
+
+# Errors that one row of a transaction can cause, by its size, topic or partition.
+_ROW_ERRORS: Final = errors.EncodingFailed, errors.InvalidRequest, errors.PermissionDenied
+
+# A validated row, or the error of one that is too large. That is raised once the earlier rows are stored.
+_Checked: TypeAlias = Content | QuorumlogError
 
 
 @dataclass(slots=True, eq=False)
@@ -103,7 +109,8 @@ class AsyncOutbox(Surface, Generic[K, V]):
         self._gathering: _Group | None = None  # while it is set, `_sender` is running
         self._sealed_mark = 0  # of the last accepted row before `_gathering`
         self._sender: asyncio.Task[None] | None = None
-        self._taken = asyncio.Event()  # set when a group is sent, so that the next has space
+        self._progress = asyncio.Event()  # set when a group is sent, which makes space, and when it ends
+        self._too_large: tuple[int, QuorumlogError] | None = None  # a mark that no later row may pass
         self._failure: QuorumlogError | None = None
         self._is_open = False
 
@@ -148,10 +155,13 @@ class AsyncOutbox(Surface, Generic[K, V]):
 
         Raises AlreadyDone if `mark` is not higher than all earlier marks, and ProducerFenced if another
         process has opened this outbox. After any other delivery error, reopen the outbox to continue.
+
+        If a row is refused, for example as too large, the earlier rows are stored and no later row is sent.
+        The error has the row's mark in `metadata["mark"]`.
         """
         return await self._send(*self._checked(topic, value, key, headers, partition, timestamp_ms, mark))
 
-    async def _send(self, row: Content, mark: int) -> RecordMetadata:
+    async def _send(self, row: _Checked, mark: int) -> RecordMetadata:
         group, position = await self._accept(row, mark)
         await group.ended.wait()
         if position >= len(group.stored):
@@ -192,24 +202,28 @@ class AsyncOutbox(Surface, Generic[K, V]):
         partition: int | None,
         timestamp_ms: Timestamp | None,
         mark: int,
-    ) -> tuple[Content, int]:
+    ) -> tuple[_Checked, int]:
         """Validate and serialize a record, and return it with its source position. Thread-safe."""
         topic = arguments.topic_name(topic)
         mark = arguments.whole_number("mark", mark, 1, arguments.INT64_MAX)
         now_ms = time.time_ns() // 1_000_000
-        record = self._options.checked(value, key, headers, partition, timestamp_ms, now_ms)
         row = Content()
-        row.add(topic, *record)
+        try:
+            row.add(topic, *self._options.checked(value, key, headers, partition, timestamp_ms, now_ms))
+        except (errors.RecordTooLarge, errors.TransactionTooLarge) as error:
+            return _of_row(error, mark), mark
         return row, mark
 
-    def _add(self, row: Content, mark: int) -> tuple[_Group, int] | None:
+    def _add(self, row: _Checked, mark: int) -> tuple[_Group, int] | None:
         """Add a record to the pending transaction, and return (transaction, the record's index in it).
 
         `mark` is the row's position in its source database. Returns None if it is not above all earlier
         marks, or if no open transaction has space. Thread-safe.
         """
         group = self._gathering
-        if group is None or not self._is_open:
+        if group is None or not self._is_open or isinstance(row, QuorumlogError):
+            return None
+        if self._too_large is not None and mark >= self._too_large[0]:
             return None
         position = group.add(row, mark)
         return None if position is None else (group, position)
@@ -218,9 +232,20 @@ class AsyncOutbox(Surface, Generic[K, V]):
     def _last_mark(self) -> int:
         return self._sealed_mark if self._gathering is None else self._gathering.last_mark
 
-    async def _accept(self, row: Content, mark: int) -> tuple[_Group, int]:
+    async def _accept(self, row: _Checked, mark: int) -> tuple[_Group, int]:
         while True:
-            self._check_usable(mark)
+            self._check_usable()
+            if mark <= (last_mark := self._last_mark):
+                await self._stored_up_to(last_mark)  # so that the error's `mark` is a committed one
+                raise _passed(mark, last_mark)
+            if self._too_large is not None and mark > self._too_large[0]:
+                raise errors.copy_of(self._too_large[1])
+            if isinstance(row, QuorumlogError):
+                self._too_large = mark, row
+                await self._stored_up_to(last_mark)
+                raise row
+            if self._too_large is not None and mark == self._too_large[0]:
+                self._too_large = None  # the caller has made the row smaller
             if self._gathering is None:
                 self._gathering = _Group(self._sealed_mark)
                 if self._sender is None or self._sender.done():
@@ -228,23 +253,51 @@ class AsyncOutbox(Surface, Generic[K, V]):
                     self._sender = spawn(self._send_groups(), context=Context())
             if (added := self._add(row, mark)) is not None:
                 return added
-            self._taken.clear()
-            await self._taken.wait()
+            await self._progressed()
+
+    async def _progressed(self) -> None:
+        self._progress.clear()
+        await self._progress.wait()
+
+    async def _stored_up_to(self, mark: int) -> None:
+        """Wait until the accepted rows up to `mark` are committed. If one fails, raise its error."""
+        while self.mark < mark:
+            self._check_failure()
+            await self._progressed()
 
     async def _send_groups(self) -> None:
         """Commit the buffered records, one transaction at a time, until none is left."""
         while (group := self._gathering) is not None:
             rows = group.seal()
             self._gathering, self._sealed_mark = None, rows[-1].mark
-            self._taken.set()
+            self._progress.set()
             try:
-                group.stored += (await self._commit(rows)).records
+                await self._store(rows, group.stored)
             except BaseException as error:
                 self._fail(error, group)
                 if not isinstance(error, QuorumlogError):
                     raise
                 return
             group.ended.set()
+            self._progress.set()
+
+    async def _store(self, rows: list[_Row], stored: list[RecordMetadata]) -> None:
+        """Commit rows up to the first that is refused, and add their metadata to `stored`.
+
+        A refusal does not say which row has caused it, so the halves of a refused transaction are tried in
+        turn. If only their sum was too large, all rows are stored.
+        """
+        try:
+            stored += (await self._commit(rows)).records
+        except _ROW_ERRORS as error:
+            if error.outcome_unknown or self._transactor.pending is not None:
+                raise
+            if len(rows) == 1:
+                raise _of_row(error, rows[0].mark) from error.__cause__
+        else:
+            return
+        await self._store(rows[: len(rows) // 2], stored)
+        await self._store(rows[len(rows) // 2 :], stored)
 
     async def _commit(self, rows: list[_Row]) -> TransactionResult:
         """Commit buffered records in one transaction, retrying until the delivery timeout."""
@@ -279,16 +332,32 @@ class AsyncOutbox(Surface, Generic[K, V]):
             self._gathering.seal()
             self._gathering.ended.set()
         self._gathering = None
-        self._taken.set()
+        self._progress.set()
 
     def _check_failure(self) -> None:
         if self._failure is not None:
             raise self._failure
 
-    def _check_usable(self, mark: int) -> None:
+    def _check_usable(self) -> None:
         self._check_failure()
         if not self._is_open:
             raise errors.ClientClosed("the outbox is not open: use it with `async with`")
-        if mark <= self._last_mark:
-            problem = f"mark (the source row's position) must increase: got {mark} after {self._last_mark}"
-            raise errors.AlreadyDone(problem, metadata={"mark": str(self._last_mark)})
+
+
+def _of_row(error: QuorumlogError, mark: int) -> QuorumlogError:
+    """Return an error of the same class that names the row which it has kept from being stored."""
+    named = errors.copy_of(error)
+    named.message = f"the outbox row with mark {mark} was not stored: {error.message}"
+    named.args = (named.message,)
+    named.metadata = error.metadata | {"mark": str(mark)}
+    if not error.hint or isinstance(error, errors.TransactionTooLarge):  # one row cannot be split
+        named.hint = "correct or skip this row, open the outbox again, and resume after its `mark`"
+    return named
+
+
+def _passed(mark: int, last_mark: int) -> errors.AlreadyDone:
+    return errors.AlreadyDone(
+        f"mark (the source row's position) must increase: got {mark} after {last_mark}",
+        metadata={"mark": str(last_mark)},
+        hint="this row is in the log only if you have sent it before; send rows in the order of marks",
+    )
