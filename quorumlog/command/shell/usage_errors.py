@@ -86,7 +86,8 @@ def _bad_usage(error: click.BadOptionUsage) -> str:
 def _name(parameter: click.Parameter) -> str:
     """Return the long name of an option, or an argument's name in the help."""
     if isinstance(parameter, click.Option):
-        return max(parameter.opts, key=len)
+        own = f"--{parameter.name}"  # --servers, rather than its longer alias
+        return own if own in parameter.opts else max(parameter.opts, key=len)
     return str(parameter.metavar or parameter.human_readable_name)
 
 
