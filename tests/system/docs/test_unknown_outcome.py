@@ -1,23 +1,18 @@
 """What docs/use/produce.md says about an unknown outcome, on a cluster that loses its majority."""
 
-import ast
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
 
 from quorumlog.client import Client, OutcomeUnknown
-from tests.support.docs.pages import DOCS, blocks
+from tests.support.docs.pages import DOCS
+from tests.support.docs.recipes import definitions
 from tests.support.waiting import UNIT_S, eventually
 
 
 def functions_of_the_page():
-    (block,) = [each for each in blocks(DOCS / "use" / "produce.md") if "def send_once" in each.text]
-    module = ast.parse(block.text)
-    module.body = [each for each in module.body if not isinstance(each, ast.With)]
-    names = {}
-    exec(compile(module, block.where, "exec"), names)
-    return names
+    return definitions(DOCS / "use" / "produce.md", "def send_once")
 
 
 def values(cluster):
