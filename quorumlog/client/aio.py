@@ -93,6 +93,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         cluster: str | None = None,
         fast_wire: bool = True,
         concurrent_serializers: bool = False,
+        discovery: bool = True,
         config: Mapping[str, Any] | None = None,
     ) -> None:
         """Create a client. It connects when its `with` block is entered, or in connect().
@@ -113,6 +114,8 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         `concurrent_serializers`: if True, a blocking client's serializers and partitioners may run beside
         those of other clients, except for a function that they share. By default, only one runs at a time in
         a process.
+        `discovery`: if False, connect only to `bootstrap_servers`, and never to an address that a node
+        advertises, not even its fast wire. Use it behind a tunnel or a proxy that must see all traffic.
         `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
         Raises UnknownOption, which suggests the closest valid name.
         """
@@ -128,6 +131,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
             cluster,
             fast_wire,
             concurrent_serializers,
+            discovery,
         )
         given = with_overrides(options, config or {}, CLIENT_NAMES)
         new_link = partial(NetworkLink, given.client_id, given.tls, fast_wire=given.fast_wire)

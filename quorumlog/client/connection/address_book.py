@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from quorumlog.client.base.retries import Backoff
-from quorumlog.client.connection.endpoints import Endpoint, Route, Target
+from quorumlog.client.connection.endpoints import Endpoint, Route, Target, unpin
 from quorumlog.proto import service_pb2
 from quorumlog.proto.features import Feature
 
@@ -37,6 +37,7 @@ class AddressBook:
       other nodes fail too, the leader is tried again.
     - A node's external address replaces its advertised one only after the node has responded there, because
       an address such as `localhost:9660` may lead somewhere else from inside a container.
+    - Unless it `discovers`, it still knows the members, but offers and allows only the bootstrap addresses.
     """
 
     addresses: list[str]
@@ -46,6 +47,7 @@ class AddressBook:
     cluster_id: bytes = b""
     feature_level: int = 0  # the highest that an up-to-date node has reported
     members: dict[str, service_pb2.NodeAddresses] = field(default_factory=dict)  # by node id
+    discovers: bool = True
     _may_lack_id: bool = False
     _logins: dict[str, str] = field(default_factory=dict)  # by client address
     _table: dict[str, Endpoint] = field(default_factory=dict)
@@ -56,7 +58,12 @@ class AddressBook:
         self._table = {address: Endpoint(address) for address in self.addresses}
 
     def __iter__(self) -> Iterator[Endpoint]:
-        return iter(self._table.values())
+        """Iterate over the endpoints that may be dialled."""
+        return (each for each in self._table.values() if self.may_dial(each.address))
+
+    def may_dial(self, address: str) -> bool:
+        """Return whether the client may connect to an address."""
+        return self.discovers or unpin(address)[0] in self.addresses
 
     @property
     def all_nodes_check_layouts(self) -> bool:
@@ -200,6 +207,8 @@ class AddressBook:
         leader = self._table.get(self.leader or "")
         if leader is None:
             return self._in_order(now_s), True
+        if not self.may_dial(leader.address):
+            return self._in_order(now_s), False
         if leader.failures == 0:
             return leader, True
         if not leader.reached:  # reported by others, but unreachable from here
@@ -220,7 +229,7 @@ class AddressBook:
 
         Among the healthy ones, the addresses that `prefers` accepts come first.
         """
-        table = list(self._table.values())
+        table = list(self)
         turned = _rotated(table, start)
         if prefers is not None:
             preferred = [each for each in table if prefers(each.address)]
@@ -234,6 +243,8 @@ class AddressBook:
     def proxies(self) -> list[Endpoint]:
         """Return the shared addresses that work, if the members' own addresses are out of reach."""
         own = [each for each in self if not each.is_shared]
+        if not own and not self.discovers:
+            return list(self)
         tried = sum(bool(each.failures or each.silences) for each in own)
         if not self.members or any(each.reached for each in own) or tried < min(2, len(own)):
             return []  # one failure may be that node's
@@ -259,8 +270,8 @@ class AddressBook:
     def externals(self) -> list[str]:
         """Return the members' external addresses that this client may need, but does not use yet."""
         members = self.members.values()
-        if any(each.client in self.addresses for each in members):
-            return []  # it is inside the cluster's network
+        if not self.discovers or any(each.client in self.addresses for each in members):
+            return []  # it must not leave its addresses, or is inside the cluster's network
         return [each.external for each in members if each.external not in ("", self.address_of(each.node_id))]
 
     def avoided(self) -> list[str]:
@@ -272,11 +283,11 @@ class AddressBook:
 
     def wire_of(self, node_id: str) -> str:
         """Return the address of a member's fast wire, or "" if none is known."""
-        return self.members[node_id].wire if node_id in self.members else ""
+        return self.members[node_id].wire if self.discovers and node_id in self.members else ""
 
     def login_at(self, address: str) -> str:
         """Return where the node with this client address accepts passwords and tokens."""
-        return self._logins.get(address, address)
+        return self._logins.get(address, address) if self.discovers else address
 
     def member_at(self, address: str) -> str:
         """Return the id of the one member that advertises an address, or "" if it is shared."""

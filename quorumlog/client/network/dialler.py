@@ -128,7 +128,12 @@ class Dialler:
         await self._channels.flush()
 
     def _port_of(self, target: Target) -> str:
+        """Return the address of a gRPC connection. Raises ConnectionFailed if the client must avoid it."""
         address, _ = unpin(target.address)
+        if not self.book.may_dial(address):
+            error = lost(address, "not a bootstrap server, and `discovery` is off", errors.ConnectionFailed)
+            error.unsent = True
+            raise error
         return self.book.login_at(address) if self._hello.authorization else address
 
     def _keep(self, transport: _Transport) -> _Transport:
