@@ -57,7 +57,8 @@ class ClusterObserver:
     with the statuses seen last, and NodeEnded if a node has exited unexpectedly.
     """
 
-    def __init__(self, cluster: Nodes) -> None:
+    def __init__(self, cluster: Nodes, *, discovery: bool = True) -> None:
+        """Without `discovery`, it ignores the addresses that the nodes advertise, which may be a proxy's."""
         self._cluster = cluster
         self.removed: set[str] = set()  # the ids of nodes that are no longer members
         self.client = AsyncClient(
@@ -66,6 +67,7 @@ class ClusterObserver:
             attempt_timeout_ms=_ATTEMPT_MS,
             require_leader=False,
             tls=cluster.tls,
+            discovery=discovery,
         )
 
     async def __aenter__(self) -> ClusterObserver:

@@ -51,6 +51,7 @@ class NodeProcess:
         self.data = directory / node_id
         self.config = directory / f"{node_id}.toml"
         self.log = directory / f"{node_id}.log"
+        self.settings: dict[str, object] = {}  # more settings of this node alone, by dotted key
         self.environment: dict[str, str] = {}  # more variables for the next starts
         self.entry_point = ["quorumlog.node"]  # the module to run, and its first arguments
         self.is_paused = False
@@ -92,7 +93,7 @@ class NodeProcess:
             own["wire.listen"] = self.addresses.wire
         if self.addresses.kafka:
             own |= {"kafka.listen": self.addresses.kafka, "kafka.auto_create_topics": "true"}
-        return own
+        return own | self.settings
 
     def configure(self, settings: Mapping[str, object]) -> None:
         """Write the configuration file: the node's own settings, plus `settings` by dotted key."""

@@ -13,6 +13,7 @@ They are installed with quorumlog, and pytest finds them without an import:
     compose.py      ComposeCluster: the same on containers, which containers.py controls
     kafka.py        KafkaCluster: a LocalCluster with Kafka listeners
     relay.py        Relay: a TCP proxy that injects network faults between the nodes
+    proxy.py        ClientProxy: a Relay between programs and the nodes
     disk.py         DiskFaults: the simulated faults of one node's disk
     node.py         the entry point of the node processes, which applies the disk faults
 

@@ -1,27 +1,34 @@
-"""Cluster: what a test does with a cluster besides faults, whether its nodes are processes or containers."""
+"""Cluster: what a test does alike with a cluster of processes and with one of containers."""
 
 from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 import secrets
 from abc import ABC, abstractmethod
 from collections.abc import Coroutine, Iterable, Sequence
 from contextlib import suppress
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any, Literal, TypeVar
 
 from quorumlog.client import AsyncClient, Client, QuorumlogError, Tls, Unavailable, UnknownTopic
 from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.local.observer import SETTLED_S, ClusterObserver, Link, Nodes
+from quorumlog.testing.proxy import ClientProxy, Port
 
 _Result = TypeVar("_Result")
 
 
+class UnsupportedFault(NotImplementedError):
+    """A fault that this kind of cluster cannot inject."""
+
+
 class Cluster(ABC):
-    """Clients, topics and waits of a cluster under test."""
+    """Clients, topics and waits of a cluster under test, and the faults between programs and its nodes."""
 
     _nodes: Nodes
+    _proxy: ClientProxy | None = None
 
     def __init__(self) -> None:
         self._thread = LoopThread()  # its own: a test that blocks its event loop must not stop the relay
@@ -56,7 +63,7 @@ class Cluster(ABC):
     @property
     def servers(self) -> str:
         """The client addresses of all nodes, in the form of `bootstrap_servers`."""
-        return ",".join(self._nodes.servers)
+        return ",".join(map(self.address, self.node_ids))
 
     @property
     def tls(self) -> Tls | None:
@@ -65,7 +72,24 @@ class Cluster(ABC):
 
     def address(self, node_id: str) -> str:
         """Return the client address of one node."""
-        return self._nodes[node_id].client_address
+        return self._proxied(node_id, "client") or self._nodes[node_id].client_address
+
+    def http_address(self, node_id: str) -> str:
+        """Return the address of one node's HTTP API, web page and metrics."""
+        return self._proxied(node_id, "http") or self._own_address(node_id, "http")
+
+    def kafka_address(self, node_id: str) -> str:
+        """Return the Kafka address of one node, or "" if it has no Kafka listener."""
+        return self._proxied(node_id, "kafka") or self._own_address(node_id, "kafka")
+
+    @property
+    def bootstrap_servers(self) -> str:
+        """The Kafka addresses of all nodes, for `bootstrap.servers`."""
+        return ",".join(filter(None, map(self.kafka_address, self.node_ids)))
+
+    @abstractmethod
+    def _own_address(self, node_id: str, port: Literal["http", "kafka"]) -> str:
+        """Return the address of a node's port without a proxy."""
 
     def client(self) -> Client:
         """Return a connected client. The fixture closes it after the test, if the test does not."""
@@ -86,6 +110,42 @@ class Cluster(ABC):
         self._topics.append(unique)
         return unique
 
+    # Faults between programs and the nodes. Without node ids, they apply to all nodes.
+
+    def cut_clients(self, *node_ids: str, reset: bool = False) -> None:
+        """Cut programs off from these nodes, or from all, until heal(). The nodes still reach each other.
+
+        Packets vanish, so programs notice only by a timeout. With `reset`, connections are reset at once.
+        """
+        proxy, chosen = self._proxy_for(node_ids)
+        self._thread.run(proxy.reset(chosen) if reset else proxy.drop(chosen))
+
+    def slow_clients(self, *node_ids: str, delay_s: float = 0.0, bytes_per_s: float = math.inf) -> None:
+        """Add latency between programs and these nodes, or all, or limit their bandwidth, until heal().
+
+        Both values apply to each connection and each direction.
+        """
+        proxy, chosen = self._proxy_for(node_ids)
+        check_slowness("slow_clients", delay_s, bytes_per_s)
+        self._thread.run(proxy.slow(chosen, delay_s, bytes_per_s))
+
+    def lose_responses(self, *node_ids: str) -> None:
+        """Let programs' requests reach these nodes, or all, but discard what they send back, until heal().
+
+        A connection that needs a handshake must be open already, or its requests are never sent.
+        """
+        proxy, chosen = self._proxy_for(node_ids)
+        self._thread.run(proxy.lose_responses(chosen))
+
+    def heal(self) -> None:
+        """Undo all network faults, between the nodes and between programs and nodes."""
+        self._heal_clients()
+        self.partition()
+
+    @abstractmethod
+    def partition(self, *groups: Iterable[str]) -> None:
+        """Block all traffic between nodes of different groups, and clear earlier faults between nodes."""
+
     # Waiting.
 
     async def leader(self, timeout_s: float = SETTLED_S) -> str:
@@ -105,6 +165,23 @@ class Cluster(ABC):
         self._thread.run(self._caught_up(timeout_s))
 
     # Internal. Coroutines run on the cluster's own thread.
+
+    def _proxied(self, node_id: str, port: Port) -> str:
+        return "" if self._proxy is None else self._proxy.address(node_id, port)
+
+    def _proxy_for(self, node_ids: Sequence[str]) -> tuple[ClientProxy, Sequence[str]]:
+        self._check_nodes(*node_ids)
+        if self._proxy is None:
+            raise UnsupportedFault(
+                "faults between programs and nodes need a proxy: mark the test with "
+                "@pytest.mark.quorumlog_proxied, or create the cluster with proxied=True; "
+                "an existing compose project cannot have one"
+            )
+        return self._proxy, node_ids or self.node_ids
+
+    def _heal_clients(self) -> None:
+        if self._proxy is not None:
+            self._thread.run(self._proxy.heal())
 
     def _check_nodes(self, *node_ids: str) -> None:
         if unknown := set(node_ids) - set(self.node_ids):
@@ -133,7 +210,7 @@ class Cluster(ABC):
         return await asyncio.wrap_future(self._thread.begin(coroutine))
 
     def _observing(self) -> ClusterObserver:
-        self._observer = self._observer or ClusterObserver(self._nodes)
+        self._observer = self._observer or ClusterObserver(self._nodes, discovery=self._proxy is None)
         return self._observer
 
     async def _leader(self, timeout_s: float) -> str:
@@ -154,6 +231,7 @@ class Cluster(ABC):
                 client.close()
 
     def _end(self) -> None:
+        self._heal_clients()  # or closing the clients would wait for their timeouts
         self._close_clients()
         self._thread.run(self._close())
         self._thread.stop()
@@ -162,3 +240,15 @@ class Cluster(ABC):
         observer, self._observer = self._observer, None
         if observer is not None:
             await observer.client.close()
+        if self._proxy is not None:
+            await self._proxy.close()
+
+
+def check_slowness(fault: str, delay_s: float, bytes_per_s: float) -> None:
+    """Raise ValueError unless the arguments of a fault describe a slow link."""
+    if not 0 <= delay_s < math.inf:
+        raise ValueError(f"delay_s: expected a finite number of at least 0, got {delay_s}")
+    if not bytes_per_s > 0:
+        raise ValueError(f"bytes_per_s: expected more than 0, got {bytes_per_s}")
+    if not delay_s and bytes_per_s == math.inf:
+        raise ValueError(f"{fault}() needs delay_s or bytes_per_s")

@@ -10,14 +10,15 @@ import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import Any, Final, Literal, Self
 
-from quorumlog.local.addresses import free_addresses, with_kafka
+from quorumlog.local.addresses import free_addresses, free_ports, with_kafka
 from quorumlog.local.cluster import ProcessCluster
 from quorumlog.local.observer import Link
 from quorumlog.local.process import STOP_TIMEOUT_S, NodeEnded
-from quorumlog.testing.base import Cluster
+from quorumlog.testing.base import Cluster, check_slowness
 from quorumlog.testing.disk import DiskFaults
+from quorumlog.testing.proxy import ClientProxy, Port
 from quorumlog.testing.relay import Relay
 
 _TRIES: Final = 5  # a port that was free when it was chosen may be taken when a node binds it
@@ -43,7 +44,8 @@ class LocalCluster(Cluster):
       directories, the listen addresses and the certificates.
     - With `tls`, all ports use TLS, with a generated certificate authority.
     - A node keeps its ports and its data across restarts.
-    - Clients can always reach every running node; network faults only affect traffic between nodes.
+    - With `proxied`, all addresses for programs are those of a proxy, which cut_clients(), slow_clients() and
+      lose_responses() need. The other network faults affect only the traffic between nodes.
     - leader() and caught_up() are coroutines, and their wait_* versions block. Any thread may call either. On
       a timeout, they raise TimeoutError with the last status of the nodes.
     """
@@ -58,6 +60,7 @@ class LocalCluster(Cluster):
         kafka: bool = False,
         settings: Mapping[str, object] | None = None,
         tls: bool = False,
+        proxied: bool = False,
     ) -> None:
         if sys.platform == "win32":
             raise OSError("nodes do not run on Windows: run these tests in WSL")
@@ -69,6 +72,7 @@ class LocalCluster(Cluster):
         self._count = count
         self._has_kafka = kafka
         self._has_tls = tls
+        self._is_proxied = proxied
         self._settings = {
             key: os.fspath(value) if isinstance(value, os.PathLike) else value
             for key, value in (settings or {}).items()
@@ -100,9 +104,9 @@ class LocalCluster(Cluster):
         for node_id in sorted(self._observing().removed):
             self.rejoin(node_id)
 
-    def http_address(self, node_id: str) -> str:
-        """Return the address of one node's web page and metrics."""
-        return self._nodes[node_id].addresses.http
+    def _own_address(self, node_id: str, port: Literal["http", "kafka"]) -> str:
+        addresses = self._nodes[node_id].addresses
+        return addresses.http if port == "http" else addresses.kafka
 
     # Faults.
 
@@ -133,7 +137,7 @@ class LocalCluster(Cluster):
     def partition(self, *groups: Iterable[str]) -> None:
         """Partition the network: block all traffic between nodes of different groups until heal().
 
-        Nodes that are in none of the groups form one more group. This call clears earlier network faults.
+        Nodes that are in none of the groups form one more group. It clears earlier faults between nodes.
         """
         links = self._links_between(groups)
         self._cut_only(links)
@@ -155,17 +159,8 @@ class LocalCluster(Cluster):
 
         Both values apply to each link and each direction.
         """
-        if not 0 <= delay_s < math.inf:
-            raise ValueError(f"delay_s: expected a finite number of at least 0, got {delay_s}")
-        if not bytes_per_s > 0:
-            raise ValueError(f"bytes_per_s: expected more than 0, got {bytes_per_s}")
-        if not delay_s and bytes_per_s == math.inf:
-            raise ValueError("slow_link() needs delay_s or bytes_per_s")
+        check_slowness("slow_link", delay_s, bytes_per_s)
         self._obey({"links": self._links_of(node_id), "shape": {"delay_s": delay_s, "rate": bytes_per_s}})
-
-    def heal(self) -> None:
-        """Undo all network faults."""
-        self.partition()
 
     def fill_disk(self, node_id: str) -> None:
         """Simulate a full disk on a node until repair_disk(), without using any real disk space."""
@@ -208,7 +203,7 @@ class LocalCluster(Cluster):
         from quorumlog.node.config.node_config import build, known  # slow to import
 
         for key, value in self._settings.items():
-            if key in _OWN_SETTINGS:
+            if key in _OWN_SETTINGS or key in self._nodes["n1"].settings:
                 raise ValueError(f"settings: {key}: the cluster sets it itself; remove it")
             if not isinstance(key, str) or isinstance(value, Mapping):
                 raise ValueError(f"settings: {key}: expected a dotted key, such as 'limits.record_bytes'")
@@ -222,7 +217,9 @@ class LocalCluster(Cluster):
     def _new_nodes(self) -> ProcessCluster:
         addresses = free_addresses(self._count, relays=True)
         addresses = with_kafka(addresses) if self._has_kafka else addresses
-        return ProcessCluster(self._directory, addresses, tls=self._has_tls, settings=self._settings)
+        nodes = ProcessCluster(self._directory, addresses, tls=self._has_tls, settings=self._settings)
+        self._proxy = _put_behind_proxy(nodes) if self._is_proxied else None
+        return nodes
 
     def _begin(self) -> None:
         for tries_left in reversed(range(_TRIES)):
@@ -259,6 +256,8 @@ class LocalCluster(Cluster):
         self._relay = Relay(tls={name: certificates.node(name) for name in self.node_ids if certificates})
         for node in self._nodes:
             await self._relay.serve(node.node_id, node.addresses.relay, node.peer_address)
+        if self._proxy is not None:
+            await self._proxy.open()
 
     async def _close(self) -> None:
         await self._nodes.kill()
@@ -266,6 +265,25 @@ class LocalCluster(Cluster):
         relay, self._relay = self._relay, None
         if relay is not None:
             await relay.close()
+
+
+def _put_behind_proxy(nodes: ProcessCluster) -> ClientProxy:
+    """Give each node external ports, and have it advertise a proxy's addresses to their clients."""
+    targets: dict[tuple[str, Port], str] = {}
+    for node in nodes:
+        name, own = node.node_id, node.addresses
+        targets[name, "client"], targets[name, "wire"] = (f"127.0.0.1:{port}" for port in free_ports(2))
+        targets[name, "http"] = own.http
+        if own.kafka:
+            targets[name, "kafka"] = own.kafka
+    proxy = ClientProxy(targets)
+    for (name, port), target in targets.items():
+        address = proxy.address(name, port)
+        if port in ("client", "wire"):  # the nodes forward to each other through the ordinary ports
+            nodes[name].settings |= {f"{port}.external": address, f"{port}.external_listen": target}
+        else:
+            nodes[name].settings[f"{port}.advertised"] = address
+    return proxy
 
 
 def _is_port_taken(error: NodeEnded | OSError) -> bool:

@@ -11,13 +11,14 @@ import subprocess
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any, Final, NoReturn, Self
+from typing import Any, Final, Literal, NoReturn, Self
 
 from quorumlog.local.addresses import free_ports
 from quorumlog.local.observer import SETTLED_S
 from quorumlog.local.process import STOP_TIMEOUT_S
 from quorumlog.proto.extras import require
-from quorumlog.testing.base import Cluster
+from quorumlog.testing.base import Cluster, UnsupportedFault
+from quorumlog.testing.proxy import ClientProxy, Port
 
 require("docker", "testing on containers")
 
@@ -26,14 +27,18 @@ from quorumlog.testing.containers import ComposeError, NodeContainers, connect_t
 __all__ = ["ComposeCluster", "ComposeError", "UnsupportedFault"]
 
 COMPOSE_FILE: Final = Path(__file__).with_name("compose.yaml")
+_PROXIED_FILE: Final = COMPOSE_FILE.with_name("compose.proxied.yaml")
+# The variables of the compose file for each published port, without the node's id.
+_PORT_VARIABLES: Final[dict[Port, str]] = {
+    "client": "QUORUMLOG_PORT",
+    "wire": "QUORUMLOG_WIRE_PORT",
+    "http": "QUORUMLOG_HTTP_PORT",
+    "kafka": "QUORUMLOG_KAFKA_PORT",
+}
 _COMMAND_S: Final = 180.0
 _POLL_S: Final = 0.05
 # Node settings in the developer's shell are meant for other nodes, except the two for records over HTTP.
 _NOT_INHERITED: Final = re.compile(r"QUORUMLOG_(?!HTTP__(RECORDS|HOSTS)$)(PEERS$|[A-Z]+__)")
-
-
-class UnsupportedFault(NotImplementedError):
-    """A fault that only LocalCluster can inject."""
 
 
 def _unsupported(name: str) -> Callable[..., NoReturn]:
@@ -41,6 +46,19 @@ def _unsupported(name: str) -> Callable[..., NoReturn]:
         raise UnsupportedFault(f"{name}() is not supported on containers; run this test on local processes")
 
     return refuse
+
+
+def _put_behind_proxy(variables: dict[str, str]) -> ClientProxy:
+    """Return a proxy before the published ports, and add its addresses to the compose variables."""
+    targets = {
+        (name, port): f"127.0.0.1:{variables[f'{variable}_{name.upper()}']}"
+        for name in ("n1", "n2", "n3")
+        for port, variable in _PORT_VARIABLES.items()
+    }
+    proxy = ClientProxy(targets)
+    for name, port in targets:
+        variables[f"QUORUMLOG_{port}_PROXY_{name}".upper()] = proxy.address(name, port)
+    return proxy
 
 
 def compose_command() -> list[str] | None:
@@ -60,7 +78,9 @@ class ComposeCluster(Cluster):
       `overrides` are more compose files, and `variables` more variables for them.
     - With `project`, it uses that existing project. At the end, all its nodes run again, without faults, and
       the topics of topic() are deleted.
-    - Faults other than kill, stop, pause, isolate and partition raise UnsupportedFault.
+    - With `proxied`, all addresses for programs on the host are those of a proxy, which cut_clients(),
+      slow_clients() and lose_responses() need.
+    - Other faults than those, kill, stop, pause, isolate and partition raise UnsupportedFault.
     - It raises ComposeError if the engine, compose, the image or the project is missing.
     """
 
@@ -73,10 +93,11 @@ class ComposeCluster(Cluster):
         image: str | None = None,
         overrides: Iterable[Path | str] = (),
         variables: Mapping[str, str] | None = None,
+        proxied: bool = False,
     ) -> None:
-        self._files = [COMPOSE_FILE, *map(Path, overrides)]
+        self._files = [COMPOSE_FILE, *map(Path, overrides), *([_PROXIED_FILE] if proxied else [])]
         if project is not None and (image or variables or len(self._files) > 1):
-            raise ValueError("an existing project takes no image, overrides or variables")
+            raise ValueError("an existing project takes no image, overrides, variables or proxy")
         self.project = f"quorumlog-test-{secrets.token_hex(4)}" if project is None else project
         self._is_own = project is None
         text = COMPOSE_FILE.read_text()
@@ -84,6 +105,7 @@ class ComposeCluster(Cluster):
         image = image or os.getenv("QUORUMLOG_IMAGE") or re.findall(r"QUORUMLOG_IMAGE:-([^}]+)", text)[0]
         self._variables = dict(zip(names, map(str, free_ports(len(names))), strict=True))
         self._variables |= {"QUORUMLOG_IMAGE": image, **(variables or {})}
+        self._proxy = _put_behind_proxy(self._variables) if proxied else None
         self._nodes = NodeContainers()
         self._engine: Any = None
         self._routes: dict[str, list[str]] = {}  # by node id, if they are known
@@ -94,6 +116,8 @@ class ComposeCluster(Cluster):
         try:
             self._engine = connect_to_engine()
             self._ending.callback(self._engine.close)
+            if self._proxy is not None:
+                self._thread.run(self._proxy.open())
             if self._is_own:
                 self._up()
             self._nodes = NodeContainers.of(self._engine, self.project)
@@ -106,9 +130,9 @@ class ComposeCluster(Cluster):
             raise
         return self
 
-    def http_address(self, node_id: str) -> str:
-        """Return the address of one node's web page and metrics."""
-        return str(self._nodes[node_id].variables.get("QUORUMLOG_HTTP__ADVERTISED", ""))
+    def _own_address(self, node_id: str, port: Literal["http", "kafka"]) -> str:
+        advertised = self._nodes[node_id].variables.get(f"QUORUMLOG_{port.upper()}__ADVERTISED", "")
+        return str(advertised.rpartition(",")[2])  # the last Kafka listener is the one for the host
 
     def container(self, node_id: str) -> Any:
         """Return one node's container, as an object of the `docker` package."""
@@ -161,7 +185,7 @@ class ComposeCluster(Cluster):
     def partition(self, *groups: Iterable[str]) -> None:
         """Partition the network: block all traffic between nodes of different groups until heal().
 
-        Nodes that are in none of the groups form one more group. This call clears earlier network faults.
+        Nodes that are in none of the groups form one more group. It clears earlier faults between nodes.
         """
         self._cut_only(self._links_between(groups))
         self._route()
@@ -170,10 +194,6 @@ class ComposeCluster(Cluster):
         """Cut a node off from its peers until heal(). Clients still reach it."""
         self._cut.update(self._links_of(node_id))
         self._route()
-
-    def heal(self) -> None:
-        """Undo all network faults."""
-        self.partition()
 
     block_link, slow_link = _unsupported("block_link"), _unsupported("slow_link")
     fill_disk, slow_disk = _unsupported("fill_disk"), _unsupported("slow_disk")
@@ -194,6 +214,7 @@ class ComposeCluster(Cluster):
                 self._routes[node.node_id] = ips
 
     def _repair(self) -> None:
+        self._heal_clients()
         self._cut.clear()
         for node_id in self.node_ids:
             self.resume(node_id)

@@ -10,6 +10,7 @@ import docker
 from docker.context import ContextAPI
 
 PROJECT_LABEL: Final = "com.docker.compose.project"
+_PUBLISHED_LABEL: Final = "quorumlog.testing.published"  # see compose.proxied.yaml
 _LOG_LINES: Final = 60
 # Sets the blackhole routes of a container to its arguments. It uses netlink, because the image has no `ip`.
 # The routes are recognized by their metric, so those of a test run that was killed are removed too.
@@ -58,7 +59,8 @@ class NodeContainer:
         # A name without "=" is one that the compose file lists, but that is not set.
         self.variables = dict(each.split("=", 1) for each in container.attrs["Config"]["Env"] if "=" in each)
         self.node_id: str = self.variables.get("QUORUMLOG_NODE_ID", "")
-        self.client_address: str = self.variables.get("QUORUMLOG_CLIENT__EXTERNAL", "")
+        external = self.variables.get("QUORUMLOG_CLIENT__EXTERNAL", "")
+        self.client_address: str = container.labels.get(_PUBLISHED_LABEL, external)
 
     def refresh(self) -> None:
         """Read the container's state from the engine."""

@@ -30,7 +30,7 @@ class KafkaCluster(LocalCluster):
             producer.produce("orders", b"after")
             assert producer.flush(10) == 0
 
-    The faults, the native clients, `settings` and `tls` are those of LocalCluster.
+    The faults, the native clients, `settings`, `tls` and `proxied` are those of LocalCluster.
     """
 
     def __init__(
@@ -40,17 +40,9 @@ class KafkaCluster(LocalCluster):
         *,
         settings: Mapping[str, object] | None = None,
         tls: bool = False,
+        proxied: bool = False,
     ) -> None:
-        super().__init__(directory, count, kafka=True, settings=settings, tls=tls)
-
-    @property
-    def bootstrap_servers(self) -> str:
-        """The Kafka addresses of all nodes, for `bootstrap.servers`."""
-        return ",".join(map(self.kafka_address, self.node_ids))
-
-    def kafka_address(self, node_id: str) -> str:
-        """Return the Kafka address of one node."""
-        return self._nodes[node_id].addresses.kafka
+        super().__init__(directory, count, kafka=True, settings=settings, tls=tls, proxied=proxied)
 
     def reset(self) -> None:
         """Undo all faults, and delete all topics, groups and transactional ids. Those in use may survive."""

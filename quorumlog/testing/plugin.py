@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from quorumlog.testing.kafka import KafkaCluster
 
 _CONTAINER_OPTIONS = "quorumlog_compose", "quorumlog_project", "quorumlog_image"
+_PROXIED = "quorumlog_proxied"
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -27,7 +28,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Refuse options that cannot work, before any test runs."""
+    """Register the marker, and refuse options that cannot work before any test runs."""
+    config.addinivalue_line(
+        "markers", f"{_PROXIED}: put a proxy before the cluster, for faults between programs and nodes"
+    )
     if config.getoption("quorumlog_project") and config.getoption("quorumlog_image"):
         raise pytest.UsageError("--quorumlog-project takes no --quorumlog-image: the project has its own")
     if config.getoption("quorumlog_project") and config.getoption("numprocesses", None) not in (None, 0, 1):
@@ -56,29 +60,62 @@ def quorumlog_embedded(tmp_path: Path) -> Iterator[EmbeddedLog]:
         yield log
 
 
-@pytest.fixture(scope="session")
-def _quorumlog_processes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+def _is_proxied(request: pytest.FixtureRequest) -> bool:
+    return request.node.get_closest_marker(_PROXIED) is not None
+
+
+def _for_one_test(request: pytest.FixtureRequest, name: str, *, proxied: bool) -> Iterator[Any]:
+    """Yield the session's cluster from the fixture `name`, or its twin behind a proxy, and then reset it."""
+    cluster = request.getfixturevalue(f"{name}_proxied" if proxied else name)
+    try:
+        yield cluster
+    finally:
+        cluster.reset()
+
+
+def _processes(directories: pytest.TempPathFactory, *, proxied: bool) -> Iterator[LocalCluster]:
     _require("server")
     from quorumlog.testing.cluster import LocalCluster
 
-    with LocalCluster(tmp_path_factory.mktemp("quorumlog-cluster")) as cluster:
+    # Containers serve records over HTTP, and a test of that protocol's faults should run on both.
+    settings = {"http.records": "true"} if proxied else None
+    with LocalCluster(directories.mktemp("quorumlog-cluster"), settings=settings, proxied=proxied) as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="session")
-def _quorumlog_containers(pytestconfig: pytest.Config) -> Iterator[ComposeCluster]:
+def _quorumlog_processes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    yield from _processes(tmp_path_factory, proxied=False)
+
+
+@pytest.fixture(scope="session")
+def _quorumlog_processes_proxied(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    yield from _processes(tmp_path_factory, proxied=True)
+
+
+def _containers(config: pytest.Config, *, proxied: bool) -> Iterator[ComposeCluster]:
     from quorumlog.testing.compose import ComposeCluster, ComposeError
 
-    project, image = pytestconfig.getoption("quorumlog_project"), pytestconfig.getoption("quorumlog_image")
+    project, image = config.getoption("quorumlog_project"), config.getoption("quorumlog_image")
     with ExitStack() as stack:
         problem = ""
         try:
-            cluster = stack.enter_context(ComposeCluster(project, image=image))
+            cluster = stack.enter_context(ComposeCluster(project, image=image, proxied=proxied))
         except ComposeError as error:
             problem = str(error)
         if problem:
             pytest.fail(problem, pytrace=False)
         yield cluster
+
+
+@pytest.fixture(scope="session")
+def _quorumlog_containers(pytestconfig: pytest.Config) -> Iterator[ComposeCluster]:
+    yield from _containers(pytestconfig, proxied=False)
+
+
+@pytest.fixture(scope="session")
+def _quorumlog_containers_proxied(pytestconfig: pytest.Config) -> Iterator[ComposeCluster]:
+    yield from _containers(pytestconfig, proxied=True)
 
 
 @pytest.fixture
@@ -87,49 +124,53 @@ def quorumlog_cluster(request: pytest.FixtureRequest) -> Iterator[LocalCluster]:
 
     They start once per session. After each test, the fixture repairs them, deletes the test's topics and
     closes its clients. With --quorumlog-compose they are containers: see testing.compose.ComposeCluster.
+    Mark a test with `quorumlog_proxied` for faults between programs and the nodes.
     """
     on_containers = any(map(request.config.getoption, _CONTAINER_OPTIONS))
-    cluster = request.getfixturevalue("_quorumlog_containers" if on_containers else "_quorumlog_processes")
-    try:
+    name = "_quorumlog_containers" if on_containers else "_quorumlog_processes"
+    # An existing project has its addresses. Its faults then raise UnsupportedFault, which says so.
+    proxied = _is_proxied(request) and not request.config.getoption("quorumlog_project")
+    yield from _for_one_test(request, name, proxied=proxied)
+
+
+def _kafka(directories: pytest.TempPathFactory, count: int, *, proxied: bool) -> Iterator[KafkaCluster]:
+    _require("kafka")
+    from quorumlog.testing.kafka import KafkaCluster
+
+    with KafkaCluster(directories.mktemp("quorumlog-kafka"), count, proxied=proxied) as cluster:
         yield cluster
-    finally:
-        cluster.reset()
 
 
 @pytest.fixture(scope="session")
 def _quorumlog_kafka_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaCluster]:
-    _require("kafka")
-    from quorumlog.testing.kafka import KafkaCluster
+    yield from _kafka(tmp_path_factory, 1, proxied=False)
 
-    with KafkaCluster(tmp_path_factory.mktemp("quorumlog-kafka"), 1) as cluster:
-        yield cluster
+
+@pytest.fixture(scope="session")
+def _quorumlog_kafka_node_proxied(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaCluster]:
+    yield from _kafka(tmp_path_factory, 1, proxied=True)
 
 
 @pytest.fixture(scope="session")
 def _quorumlog_kafka_nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaCluster]:
-    _require("kafka")
-    from quorumlog.testing.kafka import KafkaCluster
+    yield from _kafka(tmp_path_factory, 3, proxied=False)
 
-    with KafkaCluster(tmp_path_factory.mktemp("quorumlog-kafka-cluster")) as cluster:
-        yield cluster
+
+@pytest.fixture(scope="session")
+def _quorumlog_kafka_nodes_proxied(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaCluster]:
+    yield from _kafka(tmp_path_factory, 3, proxied=True)
 
 
 @pytest.fixture
-def quorumlog_kafka(_quorumlog_kafka_node: KafkaCluster) -> Iterator[KafkaCluster]:
+def quorumlog_kafka(request: pytest.FixtureRequest) -> Iterator[KafkaCluster]:
     """One node process for Kafka clients, at `bootstrap_servers`: see testing.kafka.KafkaCluster.
 
     It starts once per session. After each test, the fixture deletes all topics and consumer groups.
     """
-    try:
-        yield _quorumlog_kafka_node
-    finally:
-        _quorumlog_kafka_node.reset()
+    yield from _for_one_test(request, "_quorumlog_kafka_node", proxied=_is_proxied(request))
 
 
 @pytest.fixture
-def quorumlog_kafka_cluster(_quorumlog_kafka_nodes: KafkaCluster) -> Iterator[KafkaCluster]:
+def quorumlog_kafka_cluster(request: pytest.FixtureRequest) -> Iterator[KafkaCluster]:
     """Like `quorumlog_kafka`, with three nodes that a test can kill, pause and partition."""
-    try:
-        yield _quorumlog_kafka_nodes
-    finally:
-        _quorumlog_kafka_nodes.reset()
+    yield from _for_one_test(request, "_quorumlog_kafka_nodes", proxied=_is_proxied(request))

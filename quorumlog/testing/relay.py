@@ -7,7 +7,8 @@ are set per link, which is one direction of the traffic between two nodes:
     stall               the fraction of data chunks that are delayed by 200 ms, to simulate packet loss
     rate                limits the bandwidth, in bytes per second
     hold                holds back all data until the fault is lifted, to simulate a network partition
-    cut, refuse         "cut" breaks the open connections, and "refuse" rejects new ones
+    lose                discards all data; a connection that has lost some is reset when the fault is lifted
+    cut, refuse         "cut" resets the open connections, and "refuse" rejects new ones
 
 TCP hides reordered and repeated packets, so there is no fault for them.
 
@@ -20,6 +21,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
+import socket
 import ssl
 import struct
 from collections.abc import Mapping
@@ -35,6 +37,9 @@ _CHUNK_BYTES: Final = 64 * 1024
 _CHUNKS_MAX: Final = 64  # waiting in one direction: about what the buffers of a socket hold
 _RETRANSMISSION_S: Final = 0.2  # the minimum on Linux
 _HELLO_BYTES_MAX: Final = 64 * 1024
+_POLL_S: Final = 0.05
+_PACKET_BYTES: Final = 1_500
+_NO_LINGER: Final = struct.pack("ii", 1, 0)
 
 Link = tuple[str, str]  # from, to
 _Chunk = tuple[float, int, bytes]  # when it is due, the relay's count of heals when it arrived, and its data
@@ -49,6 +54,7 @@ class Shape:
     stall: float = 0.0
     rate: float = 0.0
     hold: bool = False
+    lose: bool = False
 
 
 @dataclass(eq=False, slots=True)
@@ -59,11 +65,17 @@ class Pipe:
     dialled: str
     writers: tuple[asyncio.StreamWriter, asyncio.StreamWriter]  # to the dialler, to the dialled
     delivers_at_eof: bool  # or an EOF discards the data in flight, as the crash of a node does
+    has_lost_data: bool = False  # its byte stream has a hole, so it cannot be used again
 
     def abort(self) -> None:
         """Break the connection, discarding the data in flight."""
         for writer in self.writers:
             writer.transport.abort()
+
+    def reset(self) -> None:
+        """Like abort(), but both ends get a TCP reset."""
+        for writer in self.writers:
+            _reset(writer)
 
 
 @dataclass(slots=True)
@@ -140,26 +152,60 @@ class Relay:
         first, dialler = (b"", named) if named else await _hello(reader)
         context = self._context_of(dialler, writer) if self.tls else None
         if {(dialler, dialled), (dialled, dialler)} & self.refused:
+            _reset(writer)
             return
         await self._released((dialler, dialled))  # a dropped SYN: no connection before the hold ends
         if reader.at_eof():  # the dialler has given up meanwhile
             return
         host, _, port = target.rpartition(":")
-        node_reader, node_writer = await asyncio.open_connection(
-            host, int(port), limit=_CHUNK_BYTES, ssl=context
-        )
+        try:
+            node_reader, node_writer = await asyncio.open_connection(
+                host, int(port), limit=_CHUNK_BYTES, ssl=context
+            )
+        except OSError:
+            await self._close_when_noticed((dialled, dialler), reader, writer)
+            return
         node_writer.write(first)
         pipe = Pipe(dialler, dialled, (writer, node_writer), delivers_at_eof=bool(named))
         self.pipes.add(pipe)
         try:
-            async with asyncio.TaskGroup() as both:
-                both.create_task(self._pass_on(pipe, (dialler, dialled), reader, node_writer))
-                both.create_task(self._pass_on(pipe, (dialled, dialler), node_reader, writer))
-        except* (OSError, asyncio.IncompleteReadError):
-            pass
+            if {(dialler, dialled), (dialled, dialler)} & self.refused:  # since the check above
+                pipe.reset()
+            await self._pass_both_ways(pipe, reader, node_reader)
+            await asyncio.gather(
+                self._close_when_noticed((dialler, dialled), node_reader, node_writer),
+                self._close_when_noticed((dialled, dialler), reader, writer),
+            )
         finally:
             self.pipes.discard(pipe)
             pipe.abort()
+
+    async def _pass_both_ways(
+        self, pipe: Pipe, reader: asyncio.StreamReader, node_reader: asyncio.StreamReader
+    ) -> None:
+        """Forward a connection until one end closes it."""
+        writer, node_writer = pipe.writers
+        try:
+            async with asyncio.TaskGroup() as both:
+                both.create_task(self._pass_on(pipe, (pipe.dialler, pipe.dialled), reader, node_writer))
+                both.create_task(self._pass_on(pipe, (pipe.dialled, pipe.dialler), node_reader, writer))
+        except* (OSError, asyncio.IncompleteReadError):
+            pass
+
+    async def _close_when_noticed(
+        self, link: Link, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        """Close the connection to a link's target. While the link loses data, it loses that news too."""
+        while self.shape(link).lose:
+            try:
+                async with asyncio.timeout(_POLL_S):
+                    if not await reader.read(_CHUNK_BYTES):
+                        break
+            except TimeoutError:
+                continue
+            except OSError:
+                break
+        writer.transport.abort()
 
     def _context_of(self, dialler: str, writer: asyncio.StreamWriter) -> ssl.SSLContext:
         """Return the context for dialling as a node. Raises ValueError unless it showed its certificate."""
@@ -178,7 +224,7 @@ class Relay:
             writer.transport.set_write_buffer_limits(0)  # drain() then waits for the last byte
         async with asyncio.TaskGroup() as both:
             both.create_task(self._take(pipe, link, reader, chunks))
-            both.create_task(self._give(link, chunks, writer))
+            both.create_task(self._give(pipe, link, chunks, writer))
 
     async def _take(
         self, pipe: Pipe, link: Link, reader: asyncio.StreamReader, chunks: asyncio.Queue[_Chunk]
@@ -190,27 +236,34 @@ class Relay:
             if heal_count != self._heal_count:
                 due_s, heal_count = 0.0, self._heal_count
             shape = self.shape(link)
+            if shape.lose:  # on arrival, too: a delayed chunk must not outlast the fault
+                pipe.has_lost_data = True
+                continue
             late_s = shape.delay_s + self.dice.uniform(0, shape.jitter_s)
             if self.dice.random() < shape.stall:
                 late_s += _RETRANSMISSION_S
-            if shape.rate:
-                late_s += len(chunk) / shape.rate
-                due_s = max(due_s, loop.time())
-            due_s = max(due_s + (len(chunk) / shape.rate if shape.rate else 0.0), loop.time() + late_s)
-            await chunks.put((due_s, heal_count, chunk))
+            due_s = max(due_s, loop.time() + late_s)
+            for piece in _pieces(chunk, shape.rate):
+                due_s += len(piece) / shape.rate if shape.rate else 0.0
+                await chunks.put((due_s, heal_count, piece))
         if pipe.delivers_at_eof:
             await chunks.join()
         raise ConnectionResetError("the node closed the proxied connection")
 
-    async def _give(self, link: Link, chunks: asyncio.Queue[_Chunk], writer: asyncio.StreamWriter) -> None:
+    async def _give(
+        self, pipe: Pipe, link: Link, chunks: asyncio.Queue[_Chunk], writer: asyncio.StreamWriter
+    ) -> None:
         loop = asyncio.get_running_loop()
         while True:
             due_s, heal_count, chunk = await chunks.get()
             if due_s > loop.time():
                 await self._delay(due_s, heal_count)
             await self._released(link)
-            writer.write(chunk)
-            await writer.drain()
+            if self.shape(link).lose:
+                pipe.has_lost_data = True
+            else:
+                writer.write(chunk)
+                await writer.drain()
             chunks.task_done()
 
     async def _delay(self, due_s: float, heal_count: int) -> None:
@@ -229,6 +282,8 @@ class Relay:
             self._heal_count += 1
             self.shapes.clear()
             self.refused.clear()
+            for pipe in (each for each in self.pipes if each.has_lost_data):
+                pipe.reset()
         links = [tuple(link) for link in command.get("links", [])]
         for link in links:
             for name, value in command.get("shape", {}).items():
@@ -242,10 +297,24 @@ class Relay:
             else []
         )
         for pipe in broken:
-            pipe.abort()
+            pipe.reset()
         async with self.changed:
             self.changed.notify_all()
         return len(broken)
+
+
+def _pieces(chunk: bytes, rate: float) -> list[bytes]:
+    """Split a chunk, so that a slow link delivers a steady trickle instead of rare bursts."""
+    if not rate or len(chunk) <= rate * _POLL_S:
+        return [chunk]
+    size = max(_PACKET_BYTES, int(rate * _POLL_S))
+    return [chunk[first : first + size] for first in range(0, len(chunk), size)]
+
+
+def _reset(writer: asyncio.StreamWriter) -> None:
+    if not writer.transport.is_closing():
+        writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
+    writer.transport.abort()
 
 
 def ssl_context(tls: Tls, protocol: int) -> ssl.SSLContext:
