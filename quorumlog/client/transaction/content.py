@@ -142,6 +142,11 @@ def without_body(placed: Placed) -> service_pb2.TopicBatch:
     )
 
 
+def counted_size(record: Record) -> int:
+    """Return the bytes that a record adds to a transaction's size."""
+    return record.size + _RECORD_OVERHEAD_BYTES
+
+
 def digest_of(request: service_pb2.TransactRequest) -> int:
     """Return a 64-bit hash that identifies a transaction."""
     summed = blake2b(digest_size=8)

@@ -18,9 +18,10 @@ from quorumlog.client.base.records import K, V
 from quorumlog.client.base.surface import Surface
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.transaction.commit import TransactionOptions, TransactionResult, commit
-from quorumlog.client.transaction.content import Content, Sent
+from quorumlog.client.transaction.content import Content, Sent, counted_size
 from quorumlog.client.transaction.transactor import Transactor
-from quorumlog.proto.protocol import TRANSACTION_BYTES_MAX
+from quorumlog.proto.batch import Record
+from quorumlog.proto.protocol import MIB, TRANSACTION_BYTES_MAX
 from quorumlog.proto.tasks import spawn
 
 ROWS_MAX: Final = 4_096  # in one transaction
@@ -29,18 +30,19 @@ DELIVERY_TIMEOUT_MS: Final = 120_000
 # Errors that one row of a transaction can cause, by its size, topic or partition.
 _ROW_ERRORS: Final = errors.EncodingFailed, errors.InvalidRequest, errors.PermissionDenied
 
-# A validated row, or the error of one that is too large. That is raised once the earlier rows are stored.
-_Checked: TypeAlias = Content | QuorumlogError
-
 
 @dataclass(slots=True, eq=False)
 class _Row:
-    """An accepted outbox row."""
+    """A validated outbox row."""
 
     sent: Sent
     mark: int
     size: int  # bytes, as a transaction counts them
-    group_size: int  # of the group's rows up to and including this one
+    group_size: int = 0  # of its group's rows up to and including this one
+
+
+# A row, or the error of one that is too large. That is raised once the earlier rows are stored.
+_Checked: TypeAlias = _Row | QuorumlogError
 
 
 @dataclass(slots=True, eq=False)
@@ -62,18 +64,18 @@ class _Group:
         last = self._rows.get(len(self._rows) - 1)
         return self.previous_mark if last is None else last.mark
 
-    def add(self, content: Content, mark: int) -> int | None:
-        """Add a row and return its position; or None if the group is sealed or full, or `mark` is too low."""
+    def add(self, row: _Row) -> int | None:
+        """Add a row and return its position; or None if the group is sealed or full, or the mark is low."""
         rows = self._rows
         while True:
-            last_mark, size = self.previous_mark, content.size
+            last_mark, size = self.previous_mark, row.size
             if position := len(rows):
                 if (last := rows[position - 1]) is None:
                     return None
                 last_mark, size = last.mark, last.group_size + size
-            if mark <= last_mark or position >= ROWS_MAX or size > TRANSACTION_BYTES_MAX:
+            if row.mark <= last_mark or position >= ROWS_MAX or size > TRANSACTION_BYTES_MAX:
                 return None
-            row = _Row(content.records[0], mark, content.size, size)
+            row.group_size = size
             if rows.setdefault(position, row) is row:
                 return position
 
@@ -207,12 +209,17 @@ class AsyncOutbox(Surface, Generic[K, V]):
         topic = arguments.topic_name(topic)
         mark = arguments.whole_number("mark", mark, 1, arguments.INT64_MAX)
         now_ms = time.time_ns() // 1_000_000
-        row = Content()
         try:
-            row.add(topic, *self._options.checked(value, key, headers, partition, timestamp_ms, now_ms))
-        except (errors.RecordTooLarge, errors.TransactionTooLarge) as error:
+            value_bytes, key_bytes, pairs, partition, stamp = self._options.checked(
+                value, key, headers, partition, timestamp_ms, now_ms
+            )
+        except errors.RecordTooLarge as error:
             return _of_row(error, mark), mark
-        return row, mark
+        record = Record(value_bytes, key_bytes, pairs, stamp)
+        if (size := counted_size(record)) > TRANSACTION_BYTES_MAX:
+            problem = f"its {size} bytes exceed a transaction's limit of {TRANSACTION_BYTES_MAX // MIB} MiB"
+            return _of_row(errors.TransactionTooLarge(problem), mark), mark
+        return _Row(Sent(topic, record, partition), mark, size), mark
 
     def _add(self, row: _Checked, mark: int) -> tuple[_Group, int] | None:
         """Add a record to the pending transaction, and return (transaction, the record's index in it).
@@ -225,7 +232,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
             return None
         if self._too_large is not None and mark >= self._too_large[0]:
             return None
-        position = group.add(row, mark)
+        position = group.add(row)
         return None if position is None else (group, position)
 
     @property
