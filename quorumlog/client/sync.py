@@ -1299,6 +1299,7 @@ class Client(Surface):
         cluster: str | None = None,
         fast_wire: bool = True,
         concurrent_serializers: bool = False,
+        discovery: bool = True,
         config: Mapping[str, Any] | None = None,
     ) -> None:
         """Create a client. It connects when its `with` block is entered, or in connect().
@@ -1319,6 +1320,8 @@ class Client(Surface):
         `concurrent_serializers`: if True, a blocking client's serializers and partitioners may run beside
         those of other clients, except for a function that they share. By default, only one runs at a time in
         a process.
+        `discovery`: if False, connect only to `bootstrap_servers`, and never to an address that a node
+        advertises, not even its fast wire. Use it behind a tunnel or a proxy that must see all traffic.
         `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
         Raises UnknownOption, which suggests the closest valid name.
         """
@@ -1334,6 +1337,7 @@ class Client(Surface):
             cluster=cluster,
             fast_wire=fast_wire,
             concurrent_serializers=concurrent_serializers,
+            discovery=discovery,
             config=config,
         )
         self._appender: Producer | None = None  # the producer of append()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -17,8 +18,11 @@ MAX_ENDPOINTS = 64  # bounds the table, which grows by responses; the largest cl
 # An unresponsive node delays each read that tries it first by about 0.3 s, so retry it with backoff.
 _QUIET = Backoff(first_s=2.0, most_s=30.0)
 
-# A follower may name a leader that has just fallen silent for about an election timeout (0.8 s by default).
-STALE_HINT_S = 3.0
+# A follower names a dead leader for up to an election timeout (0.8 s by default). If it names one for longer,
+# only this client has lost its path. Forwarding at once would send every real failover on a detour.
+STALE_HINT_S = 1.0
+# While writes take a detour, the leader is probed this often.
+PROBE_LEADER_S = 2.0
 
 
 def is_current(status: service_pb2.StatusResponse) -> bool:
@@ -32,9 +36,9 @@ class AddressBook:
 
     - Bootstrap addresses are never dropped.
     - An endpoint that failed comes last until its backoff ends.
-    - For a few seconds after the leader times out, redirects to it are ignored as probably outdated.
-    - If the leader's advertised address is unreachable, writes are forwarded through another node. If the
-      other nodes fail too, the leader is tried again.
+    - For a second after the path to the leader breaks, redirects to it count as probably outdated.
+    - Otherwise, writes for an unreachable leader are forwarded through another node, until the leader
+      responds to a probe. If the other nodes fail too, the leader is tried again.
     - A node's external address replaces its advertised one only after the node has responded there, because
       an address such as `localhost:9660` may lead somewhere else from inside a container.
     - Unless it `discovers`, it still knows the members, but offers and allows only the bootstrap addresses.
@@ -160,7 +164,7 @@ class AddressBook:
 
     def clear_leader(self, address: str) -> None:
         """Record that the node at `address` is not the leader, and does not know which node is."""
-        if self.leader == address:
+        if self.leader == address or self.unreachable_leader:
             self.leader = None
         self._turn += 1
 
@@ -180,13 +184,15 @@ class AddressBook:
         endpoint = self._table.get(address)
         if endpoint is None:
             return
+        if self.answers(address):
+            endpoint.lost_s = now_s
         endpoint.failures += 1
         endpoint.failed_s = now_s
         endpoint.silent = silent
         endpoint.is_down = unsent and not silent
         endpoint.not_before_s = now_s + self.backoff.pause_s(endpoint.failures, self.random)
-        if self.leader == address and endpoint.reached:
-            self.leader = None  # it has probably died; an unreached one stays named: see for_write
+        if self.leader == address and _may_have_died(endpoint, now_s):
+            self.leader = None
         self._turn += 1
 
     def was_silent(self, address: str, now_s: float) -> None:
@@ -211,16 +217,26 @@ class AddressBook:
             return self._in_order(now_s), False
         if leader.failures == 0:
             return leader, True
-        if not leader.reached:  # reported by others, but unreachable from here
-            other = self._in_order(now_s, avoid=leader)
-            # The others fail too, so try the leader again.
-            if other.failures and now_s >= leader.not_before_s:
-                return leader, True
-            return other, False
-        if not leader.silent and now_s >= leader.not_before_s:  # it may be back, and elected
+        other = self._in_order(now_s, avoid=leader)
+        is_due = now_s >= leader.not_before_s
+        if _may_have_died(leader, now_s):  # ask who leads now; it may also be back, and elected
+            return leader if is_due and not leader.silent else other, True
+        # A refusal costs little, so try again if no probe has confirmed it lately.
+        is_unconfirmed = not leader.silent and now_s >= leader.failed_s + 2 * PROBE_LEADER_S
+        if is_due and (is_unconfirmed or other.failures):
             return leader, True
-        hint_is_fresh = now_s - leader.failed_s < STALE_HINT_S
-        return self._in_order(now_s, avoid=leader), hint_is_fresh
+        return other, False
+
+    def until_detour_s(self, now_s: float) -> float:
+        """Return how soon writes may begin to be forwarded, or infinity if no path has just broken."""
+        lost = (each for each in self if each.failures and _may_have_died(each, now_s))
+        return min((each.lost_s + STALE_HINT_S - now_s for each in lost), default=math.inf)
+
+    @property
+    def unreachable_leader(self) -> str:
+        """The address of the node that is named as the leader if its last request has failed, or else ""."""
+        leader = self._table.get(self.leader or "")
+        return leader.address if leader is not None and leader.failures else ""
 
     def for_reads(
         self, now_s: float, start: int = 0, prefers: Callable[[str], bool] | None = None
@@ -321,6 +337,11 @@ class AddressBook:
         turned = _rotated(table, self._turn)
         # min() is stable: it picks the first available endpoint, or else the one whose backoff ends first.
         return min(turned, key=lambda endpoint: max(endpoint.not_before_s, now_s))
+
+
+def _may_have_died(endpoint: Endpoint, now_s: float) -> bool:
+    """Return whether the path to a node broke so recently that the others cannot have noticed its death."""
+    return now_s < endpoint.lost_s + STALE_HINT_S
 
 
 def _rotated(endpoints: list[Endpoint], start: int) -> list[Endpoint]:

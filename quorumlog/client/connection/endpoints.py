@@ -66,6 +66,7 @@ class Endpoint:
     failures: int = 0  # in a row
     not_before_s: float = 0.0  # others come first until then
     failed_s: float = float("-inf")  # when it last failed
+    lost_s: float = float("-inf")  # when it first failed after its last response
     reached: bool = False  # ever
     silent: bool = False  # its last failure was a timeout, so a retry may be as slow
     is_down: bool = False  # it refused the last connection

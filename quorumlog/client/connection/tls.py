@@ -11,6 +11,7 @@ from quorumlog.client.base import errors
 from quorumlog.proto.identity import is_name
 from quorumlog.proto.key_types import why_unusable
 from quorumlog.proto.login.authorization import PASSWORD_BYTES_MAX, basic, bearer, user_of
+from quorumlog.proto.permissions import how_to_allow_reading
 from quorumlog.proto.text import read_path
 
 if TYPE_CHECKING:
@@ -133,17 +134,22 @@ class Tls:
         try:
             return os.stat(path)
         except OSError as error:
-            raise errors.UnknownOption(f"tls: {option}: {path}: {error.strerror}") from error
+            raise _unreadable(option, path, error) from error
 
     def _read(self, file: tuple[str, str | os.PathLike[str]]) -> bytes:
         option, path = file
         try:
             content = read_path(path)
         except OSError as error:
-            raise errors.UnknownOption(f"tls: {option}: {path}: {error.strerror}") from error
+            raise _unreadable(option, path, error) from error
         if b"-----BEGIN " not in content:
             raise errors.UnknownOption(f"tls: {option}: {path}: expected a PEM file")
         return content
+
+
+def _unreadable(option: str, path: str | os.PathLike[str], error: OSError) -> errors.UnknownOption:
+    hint = how_to_allow_reading(path) if isinstance(error, PermissionError) else ""
+    return errors.UnknownOption(f"tls: {option}: {path}: {error.strerror}", hint=hint)
 
 
 def authorization_of(tls: Tls | None) -> str:

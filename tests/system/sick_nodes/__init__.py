@@ -11,7 +11,8 @@ Each fault hits the leader in one scenario and a follower in another, as in `ful
 to the end. A slow disk takes 1.5 s for each fsync. A slow link carries 125 kB/s, under a write load of
 250 kB/s. With `one-way`, a leader only sends and a follower only receives; an even seed swaps the directions.
 In `slow-disks-all`, each fsync of every node takes 0.2 s, the leader changes once, and a pause
-under 5.7 s counts as steady.
+under 5.7 s counts as steady. In `unreachable-leader` and `resetting-leader`, the cluster is healthy, and only
+the clients have lost their path to the leader: packets vanish, or connections are reset.
 
 Up to 78 clients run side by side, through both APIs and both wires. They start before or during the fault,
 with the sick node's address alone or first in the list. Those that start earlier read from the sick node, for

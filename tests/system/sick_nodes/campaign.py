@@ -16,7 +16,7 @@ from pathlib import Path
 from tests.support.waiting import UNIT_S
 from tests.system.sick_nodes.probe import Result
 from tests.system.sick_nodes.programs import PROGRAMS
-from tests.system.sick_nodes.scenario import SCENARIOS, failures, run
+from tests.system.sick_nodes.scenario import SCENARIOS, failures, is_possible, run
 from tests.system.sick_nodes.setups import SETUPS
 
 MINUTES = math.inf  # all scenarios
@@ -26,7 +26,7 @@ def explore(options):
     chosen = options.chosen([*SETUPS, *SCENARIOS])
     setups = [each for each in chosen if each in SETUPS] or SETUPS
     scenarios = [each for each in chosen if each in SCENARIOS] or SCENARIOS
-    cases = [(setup, scenario) for setup in setups for scenario in scenarios]
+    cases = [(setup, scenario) for setup in setups for scenario in scenarios if is_possible(setup, scenario)]
     if options.minutes < math.inf:  # or a short exploration would never get to the last ones
         random.Random(options.seed).shuffle(cases)
     runs = {case: _report(*case, options.seed, 10 * UNIT_S) for case in cases if not options.is_time_up}

@@ -44,12 +44,24 @@ FAULTS: dict[str, Callable[[LocalCluster, str, int], None]] = {
 SCENARIOS = [f"{fault}-{role}" for fault in FAULTS for role in ("leader", "follower")]
 FAULTS["slow-disks"] = _slow_disks
 SCENARIOS.append("slow-disks-all")
+# The node is healthy, but the clients have lost their path to it.
+CLIENT_FAULTS = {
+    "unreachable": lambda cluster, node, _: cluster.cut_clients(node),
+    "resetting": lambda cluster, node, _: cluster.cut_clients(node, reset=True),
+}
+FAULTS |= CLIENT_FAULTS
+SCENARIOS += [f"{fault}-leader" for fault in CLIENT_FAULTS]
+
+
+def is_possible(setup: str, scenario: str) -> bool:
+    """A balancer and a login port do not pass through the cluster's proxy."""
+    return scenario.rpartition("-")[0] not in CLIENT_FAULTS or setup in ("direct", "forked")
 
 
 def run(setup: str, scenario: str, directory: Path, seed: int, pause_s_max: float) -> list[Result]:
     """Return the result of each client. The logs of the nodes and the clients stay in `directory`."""
     fault, _, role = scenario.rpartition("-")
-    with ExitStack() as stack, SETUPS[setup](directory, stack) as cluster:
+    with ExitStack() as stack, SETUPS[setup](directory, stack, proxied=fault in CLIENT_FAULTS) as cluster:
         cluster.wait_caught_up()
         leader = cluster.wait_leader()
         followers = sorted(set(cluster.node_ids) - {leader})
@@ -63,7 +75,7 @@ def run(setup: str, scenario: str, directory: Path, seed: int, pause_s_max: floa
             servers=[cluster.address(node) for node in nodes],
             tls=cluster.tls,
             http_address=cluster.http_address(sick),
-            is_frozen=fault == "frozen",
+            is_frozen=fault == "frozen" or fault in CLIENT_FAULTS,
             seed=seed,
             pause_s_max=pause_s_max,
             steady_pause_s=steady_pause_s,

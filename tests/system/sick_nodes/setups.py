@@ -18,11 +18,11 @@ from tests.system.sick_nodes.probe import Access
 class Setup(KafkaCluster):
     uses_tls = False
 
-    def __init__(self, directory: Path, stack: ExitStack) -> None:
+    def __init__(self, directory: Path, stack: ExitStack, *, proxied: bool = False) -> None:
         """`stack` ends what the set-up needs beside its nodes."""
         self._stack = stack
         self._added: dict[str, dict[str, str]] = {}
-        super().__init__(directory, tls=self.uses_tls)
+        super().__init__(directory, tls=self.uses_tls, proxied=proxied)
 
     def open_access(self, nodes: list[str]) -> Access:
         raise NotImplementedError
@@ -44,6 +44,8 @@ class Setup(KafkaCluster):
 class Direct(Setup):
     def open_access(self, nodes: list[str]) -> Access:
         servers = _one_and_all([self.address(node) for node in nodes])
+        if self._proxy is not None:  # Kafka's protocol has no way to write through a follower
+            return Access(servers, has_cli=True)
         return Access(servers, kafka=_one_and_all([self.kafka_address(node) for node in nodes]), has_cli=True)
 
 

@@ -56,14 +56,50 @@ def test_a_leader_that_was_never_reached_is_asked_again_where_the_others_are_gon
     table = endpoints("a:1", "b:1", "c:1")
     table.set_leader("b:1")
     table.failed("b:1", 0.0)
-    for now_s in (10, 20):
+    for now_s in (1, 2):
         asked = table.for_write(now_s, "leader")
         assert asked.address != "b:1"
         assert not asked.no_forward
         table.failed(asked.address, now_s, silent=True)
-    assert table.for_write(30, "leader") == Target("b:1", no_forward=True)
-    table.failed("b:1", 30.0)
-    assert table.for_write(30, "leader").address != "b:1"
+    assert table.for_write(3, "leader") == Target("b:1", no_forward=True)
+    table.failed("b:1", 3.0)
+    assert table.for_write(3, "leader").address != "b:1"
+
+
+@pytest.mark.parametrize("silent", [False, True])
+@pytest.mark.parametrize("was_reached", [False, True])
+def test_writes_are_forwarded_while_followers_name_a_leader_that_keeps_failing(silent, was_reached):
+    table = endpoints("a:1", "b:1", "c:1")
+    table.set_leader("a:1")
+    if was_reached:
+        table.succeeded("a:1")
+    for tenth in range(100):  # however often it fails, the first failure counts
+        now_s = tenth / 10
+        table.failed("a:1", now_s, silent=silent)
+        table.set_leader("a:1")
+        target = table.for_write(now_s + 0.001, "leader")
+        assert target.address != "a:1"
+        assert target.no_forward == (was_reached and now_s < STALE_HINT_S)
+    assert table.unreachable_leader == "a:1"
+    table.succeeded("a:1")
+    assert table.for_write(10, "leader") == Target("a:1", no_forward=True)
+
+
+def test_a_leader_that_refused_a_connection_long_ago_is_tried_directly():
+    """It was restarted, and has been elected since."""
+    table = endpoints("a:1", "b:1")
+    table.succeeded("a:1")
+    table.failed("a:1", 0.0)
+    table.set_leader("a:1")
+    assert table.for_write(60, "leader") == Target("a:1", no_forward=True)
+
+
+def test_a_detour_ends_when_a_follower_has_lost_the_leader_too():
+    table = endpoints("a:1", "b:1", "c:1")
+    table.set_leader("a:1")
+    table.failed("a:1", 0.0, silent=True)
+    table.clear_leader(table.for_write(5, "leader").address)
+    assert table.for_write(5, "leader").no_forward
 
 
 @pytest.mark.parametrize("route", ["leader", "any"])

@@ -238,7 +238,7 @@ class Membership(Generic[H]):
                 self._news.get_nowait()  # the next stream resends it, with any changes
             if not self._has_left:
                 failures = 1 if time.monotonic() - began_s > _RETURN.most_s else failures + 1
-                await asyncio.sleep(_RETURN.pause_s(failures, self._connection.random))
+                await asyncio.sleep(self._stream.pause_s(_RETURN.pause_s(failures, self._connection.random)))
 
     async def _run_stream(self) -> None:
         """Join the group and handle the leader's messages. On PermissionDenied, drop unreadable topics."""

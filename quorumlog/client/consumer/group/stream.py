@@ -44,7 +44,7 @@ class MemberStream:
         self._open: ProduceStream | None = None
         self._silence: asyncio.Timeout | None = None  # the timeout that ends an idle stream
         self._timer: asyncio.TimerHandle | None = None  # makes it expire
-        self._is_broken_off = False
+        self._is_broken_off = self._was_silent = self._was_direct = False
         self._heartbeats: deque[float] = deque()  # send times of the unacknowledged heartbeats
         self._sending = asyncio.Lock()
         self._commits: dict[int, asyncio.Future[service_pb2.MemberCommitted]] = {}
@@ -58,6 +58,7 @@ class MemberStream:
     async def run(self, join: service_pb2.MemberJoin) -> None:
         """Join, and handle messages until the leader ends the stream. Raises QuorumlogError."""
         target = self._connection.book.for_write(time.monotonic(), self._connection.options.route)
+        self._was_direct, self._was_silent = target.no_forward, False
         stream = self._connection.open_join(target)
         try:
             async with asyncio.timeout(None) as silence:
@@ -79,6 +80,7 @@ class MemberStream:
                         self._sort(message)
         except TimeoutError:
             error = lost(target.address, "heartbeat timed out")
+            error.silent = self._was_silent
             self._connection.record_failure(target, error)
             raise error from None
         except QuorumlogError as error:
@@ -86,6 +88,13 @@ class MemberStream:
             raise
         finally:
             self._end(stream)
+
+    def pause_s(self, backoff_s: float) -> float:
+        """Return the time until the next stream. No backoff delays the first try through a follower."""
+        book, now_s = self._connection.book, time.monotonic()
+        if self._was_direct and not book.for_write(now_s, self._connection.options.route).no_forward:
+            return 0.0
+        return min(backoff_s, book.until_detour_s(now_s))
 
     def abort(self) -> None:
         """End the stream as if the connection had broken."""
@@ -154,6 +163,7 @@ class MemberStream:
             if may_extend and loop.time() > due_s + LATE_S:
                 self._wait_for(self._timeout_s / 3, may_extend=False)
             else:
+                self._was_silent = True
                 self.abort()
 
         if self._timer is not None:
