@@ -26,7 +26,7 @@ from quorumlog.local.addresses import (
 )
 from quorumlog.local.cluster import ProcessCluster
 from quorumlog.proto import service_pb2
-from quorumlog.testing.cluster import LocalCluster
+from quorumlog.testing.cluster import LocalCluster, _put_behind_proxy
 from tests.support.certificates import TestAuthority
 from tests.support.observer import Observer
 from tests.support.replica import Replica
@@ -139,22 +139,29 @@ class NodeCluster(LocalCluster):
         authority: TestAuthority | None = None,
         kafka: bool = False,
         relays: bool = False,
+        proxied: bool = False,
     ) -> None:
         self._authority, self._has_relays = authority, relays
         defaults = {"cluster": name} | ({"kafka.auto_create_topics": False} if kafka else {})
-        super().__init__(directory, count, kafka=kafka, settings=defaults | dict(settings or {}))
+        super().__init__(
+            directory, count, kafka=kafka, settings=defaults | dict(settings or {}), proxied=proxied
+        )
         self._nodes.configure()
         self.observer = Observer({node.node_id: node.client_address for node in self}, self.tls)
 
     def _new_nodes(self) -> ProcessCluster:
         addresses = free_addresses(self._count, relays=self._has_relays)
         addresses = with_kafka(addresses) if self._has_kafka else addresses
-        return _Processes(self._directory, addresses, self._settings, self._authority)
+        nodes = _Processes(self._directory, addresses, self._settings, self._authority)
+        self._proxy = _put_behind_proxy(nodes) if self._is_proxied else None
+        return nodes
 
     def _disk_faults(self, node_id: str) -> Path:
         raise NotImplementedError("these nodes would ignore disk faults: use a LocalCluster")
 
     def __enter__(self) -> NodeCluster:
+        if self._proxy is not None:
+            self._thread.run(self._proxy.open())
         return self
 
     def __exit__(self, *error) -> None:

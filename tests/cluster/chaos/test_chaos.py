@@ -9,6 +9,7 @@ import docker
 import pytest
 
 from tests.explore.chaos.containers import Containers
+from tests.explore.chaos.plan import CLIENTS
 from tests.explore.chaos.processes import Processes
 from tests.explore.chaos.run import Options, Report, Run
 from tests.explore.chaos.target import Target
@@ -59,13 +60,16 @@ ON_CONTAINERS = (
     [
         pytest.param(ON_PROCESSES, id="mixed"),
         pytest.param(CRASHES, id="crashes", marks=pytest.mark.long(reason="test_crashes.py kills nodes")),
+        pytest.param(
+            CLIENTS, id="clients", marks=pytest.mark.long(reason="test_client_faults.py loses responses")
+        ),
     ],
 )
 def test_a_short_round_on_processes_breaks_no_promise(
     kinds: tuple[str, ...], tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
     """Each fault once, under load."""
-    with Processes(tmp_path / "nodes", SEED) as target:
+    with Processes(tmp_path / "nodes", SEED, proxied=kinds == CLIENTS) as target:
         request.node.stash[SHOWN_ON_FAILURE] = [target]
         target.kinds = kinds
         judge(Run(target, each_once(target), tmp_path)(), target)

@@ -12,6 +12,7 @@ from typing import Any
 
 from tests.explore.chaos.containers import Containers, built_image, engine_here
 from tests.explore.chaos.failover import measure
+from tests.explore.chaos.plan import CLIENTS
 from tests.explore.chaos.processes import Processes
 from tests.explore.chaos.run import Options, Report, Run
 from tests.explore.chaos.target import Target
@@ -28,7 +29,11 @@ def explore(options):
     tiers = bool(WEED) and not options.kills
     is_overload = bool(options.cases) and all("overload" in each for each in options.cases)
     memory_bytes = MEMORY_BYTES if is_overload else 0
-    with _target(directory / "nodes", seed, options.on, tiers=tiers, memory_bytes=memory_bytes) as target:
+    # A proxy would add its own time to a measured failover.
+    proxied = not options.kills and (not options.cases or not set(CLIENTS).isdisjoint(options.cases))
+    with _target(
+        directory / "nodes", seed, options.on, tiers=tiers, memory_bytes=memory_bytes, proxied=proxied
+    ) as target:
         again = f"make chaos MINUTES={options.minutes:g} SEED={seed} ON={target.name}"
         if options.cases:
             again += f" ONLY={','.join(options.cases)}"
@@ -46,7 +51,7 @@ def explore(options):
 
 @contextmanager
 def _target(
-    directory: Path, seed: int, on: str | None, *, tiers: bool, memory_bytes: int
+    directory: Path, seed: int, on: str | None, *, tiers: bool, memory_bytes: int, proxied: bool
 ) -> Iterator[Target]:
     """Containers if there is a container engine, otherwise local processes; `on` overrides that."""
     engine = None if on == "processes" else engine_here()
@@ -54,7 +59,8 @@ def _target(
         if on == "compose":
             raise SystemExit("no Docker engine answers, or compose is not installed")
         # Tiering needs memory beyond the minimum.
-        with Processes(directory, seed, tiers=tiers, memory_bytes=0 if tiers else memory_bytes) as processes:
+        limit = 0 if tiers else memory_bytes
+        with Processes(directory, seed, tiers=tiers, memory_bytes=limit, proxied=proxied) as processes:
             yield processes
         return
     with closing(engine), ExitStack() as built:

@@ -54,6 +54,7 @@ class Containers(Target):
             overrides.append(_HERE / "compose.memory.yaml")
             variables["CHAOS_MEMORY"] = str(memory_bytes)
         self.missing = dict.fromkeys(plan.STORES, "tiering is off: it needs ON=processes")
+        self.missing |= dict.fromkeys(plan.CLIENTS, "the clients' proxy needs ON=processes")
         self.small_disk, self._disk = "", None
         if memory_bytes and os.geteuid() == 0:
             self.missing |= dict.fromkeys(

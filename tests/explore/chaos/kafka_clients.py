@@ -179,6 +179,9 @@ def transact(worker, role, note, dice):
 
 def _transactional(worker, name):
     options = {"transactional.id": name, "transaction.timeout.ms": 10_000, "linger.ms": 2}
+    # After losing all brokers, librdkafka 2.16 bootstraps again, but keeps its old handle of the group's
+    # coordinator. send_offsets_to_transaction() then never returns.
+    options["metadata.recovery.strategy"] = "none"
     producer = Producer(_config(worker.kafka) | options)
     _retrying(worker, producer.init_transactions)
     return producer

@@ -191,6 +191,29 @@ class Nemesis:
         finally:
             self._target.reconnect(node)
 
+    @contextmanager
+    def _on_client_paths(self, fault: Callable[..., None], **options: float) -> Iterator[None]:
+        """Apply a fault between the clients and the leader, a follower, or all nodes."""
+        choose = self._dice.choice((lambda: [self._leader()], self._followers, list))
+        fault(*choose(), **options)
+        try:
+            yield
+        finally:
+            self._target.heal_network()
+
+    def cut_clients(self) -> AbstractContextManager[None]:
+        return self._on_client_paths(self._target.client_faults.cut_clients)
+
+    def reset_clients(self) -> AbstractContextManager[None]:
+        return self._on_client_paths(self._target.client_faults.cut_clients, reset=True)
+
+    def slow_clients(self) -> AbstractContextManager[None]:
+        slowness = {"delay_s": self._dice.uniform(0.005, 0.2), "bytes_per_s": self._dice.uniform(1e5, 1e6)}
+        return self._on_client_paths(self._target.client_faults.slow_clients, **slowness)
+
+    def lose_responses(self) -> AbstractContextManager[None]:
+        return self._on_client_paths(self._target.client_faults.lose_responses)
+
     def disconnect_leader(self) -> AbstractContextManager[None]:
         return self._disconnected(self._leader())
 

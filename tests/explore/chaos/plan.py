@@ -49,6 +49,8 @@ TRANSFERS: Final = ("transfer_leadership", "quota_overload_transfer")
 MEMBERS: Final = ("remove_and_add_follower", "remove_and_add_leader")
 WIPES: Final = ("wipe_follower",)
 STORES: Final = ("fail_store",)
+# Between the clients and the nodes.
+CLIENTS: Final = ("cut_clients", "reset_clients", "slow_clients", "lose_responses")
 
 KINDS: Final = (
     *ALWAYS,
@@ -63,13 +65,14 @@ KINDS: Final = (
     *MEMBERS,
     *WIPES,
     *STORES,
+    *CLIENTS,
 )
 
 HOLD_S_MIN, HOLD_S_MAX = 0.5, 10.0  # how long a fault lasts; short ones meet elections half-way
 PAUSE_S_MIN, PAUSE_S_MAX = 0.2, 2.0  # between two faults, after writes have resumed
 
 # A second fault on top of one that only makes the network or the object store worse.
-BACKGROUND: Final = frozenset((*DELAYS, *LOSSES, *REORDERS, *RATES, *STORES))
+BACKGROUND: Final = frozenset((*DELAYS, *LOSSES, *REORDERS, *RATES, *STORES, *CLIENTS))
 COMPOUND_CHANCE: Final = 0.5
 
 

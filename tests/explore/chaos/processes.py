@@ -1,7 +1,8 @@
 """A target of local processes; a proxy between the peers makes their network bad. Needs no root.
 
-Clients reach the nodes directly, so that a leader that is cut off from its peers still hears them: what it
-answers then is what counts. With root, n3 keeps its data on a small file system that can be filled.
+A leader that is cut off from its peers still hears the clients: what it answers then is what counts. With
+`proxied`, the workers reach the nodes through the cluster's proxy, for the faults of plan.CLIENTS. With root,
+n3 keeps its data on a small file system that can be filled.
 """
 
 from __future__ import annotations
@@ -38,22 +39,28 @@ class Processes(Target):
         missing: Iterable[str] = (),
         tiers: bool = False,
         memory_bytes: int = 0,
+        proxied: bool = False,
     ) -> None:
         own = {**settings(), **(store.SETTINGS if tiers else {})}
         self.memory_bytes = memory_bytes
         if memory_bytes:
             own["limits.memory"] = f"{memory_bytes}B"
-        self._cluster = NodeCluster(directory, count, own, name="chaos", kafka=True, relays=True)
+        self._cluster = NodeCluster(
+            directory, count, own, name="chaos", kafka=True, relays=True, proxied=proxied
+        )
         self._tiers = tiers
         self._running = ExitStack()
         addresses = {node.node_id: node.addresses for node in self._cluster}
         self._proxy = Proxy({node: (each.relay, each.peer) for node, each in addresses.items()}, seed)
         self.nodes = list(addresses)
         self.servers = {node: each.client for node, each in addresses.items()}
-        self.kafka = {node: each.kafka for node, each in addresses.items()}
+        self.load_servers = {node: self._cluster.address(node) for node in addresses}
+        self.kafka = {node: self._cluster.kafka_address(node) for node in addresses}
         self.peers = {node: each.relay for node, each in addresses.items()}
         self.observer = self._cluster.observer
         self.missing = dict.fromkeys(plan.REORDERS, _IN_THIS_PROXY)
+        if not proxied:
+            self.missing |= dict.fromkeys(plan.CLIENTS, "the clients reach the nodes directly")
         if not tiers:
             self.missing |= dict.fromkeys(plan.STORES, "tiering is off: it needs SeaweedFS's `weed` on PATH")
         self.small_disk = ""
@@ -140,6 +147,11 @@ class Processes(Target):
 
     def heal_network(self) -> None:
         self._proxy.heal()
+        self._cluster._heal_clients()
+
+    @property
+    def client_faults(self):
+        return self._cluster
 
     def fill_disk(self) -> None:
         assert self._disk is not None, "fill_disk is missing here"

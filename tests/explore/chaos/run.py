@@ -189,7 +189,7 @@ class Load:
         self._directory = directory
         for number, ones in enumerate(roles(options.load, is_tiered=target.store is not None)):
             config = {
-                "servers": dict(target.servers),
+                "servers": dict(target.load_servers or target.servers),
                 "kafka": dict(target.kafka),
                 "places": PLACES if number else PLACES[:1],
                 "finish_s": FINISH_S * UNIT_S,

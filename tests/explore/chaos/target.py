@@ -26,6 +26,7 @@ class Target(ABC):
     name: str
     nodes: Sequence[str]
     servers: Mapping[str, str]  # node id -> address for clients
+    load_servers: Mapping[str, str] | None = None  # for the workers, if a proxy stands before `servers`
     kafka: Mapping[str, str]  # node id -> address for Kafka clients
     peers: Mapping[str, str]  # node id -> address for peers
     kinds: Sequence[str]
@@ -89,6 +90,11 @@ class Target(ABC):
     @abstractmethod
     def heal_network(self) -> None:
         """Undo drop and degrade."""
+
+    @property
+    def client_faults(self):
+        """The cluster under test, for the faults of plan.CLIENTS. heal_network() undoes them."""
+        raise NotImplementedError
 
     # Disks.
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import faulthandler
 import json
 import os
 import random
@@ -507,6 +508,7 @@ def _wait_for_the_end(loop: asyncio.AbstractEventLoop, worker: Worker) -> None:
     time.sleep(worker.finish_s + 10)  # bounded, whatever the clients wait for
     for task in asyncio.all_tasks(loop):
         print(" > ".join(_awaits(task.get_coro())), file=sys.stderr)
+    faulthandler.dump_traceback()  # the blocking roles run in threads
     print("the worker does not end: killed by itself", file=sys.stderr, flush=True)
     os._exit(3)
 
