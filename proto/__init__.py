@@ -13,6 +13,7 @@ The lowest layer: it imports nothing of ours, does no I/O and keeps no state.
     checksum.py    crc32c and its mask
     units.py       human-readable durations and sizes
     text.py        decoding of users' text files
+    permissions.py the fix for a file that this process may not read
 
 Generated modules are committed; `make generate` writes them and `make check` fails when they are stale.
 """

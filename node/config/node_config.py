@@ -12,6 +12,7 @@ import difflib
 import hashlib
 import logging
 import os
+import stat
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -26,6 +27,7 @@ from quorumlog.node.config.settings import ENVIRONMENT_PREFIX, SETTINGS, Setting
 from quorumlog.node.logs.output import Format
 from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC
 from quorumlog.proto.extras import MissingExtra, require
+from quorumlog.proto.permissions import how_to_allow_reading
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 from quorumlog.proto.text import BadText, read_path, toml_of
 
@@ -71,6 +73,11 @@ class ConfigError(ValueError):
         super().__init__(f"{source}: {key}: {problem}" if key else f"{source}: {problem}")
         self.source = source
         self.key = key
+
+
+def unreadable(key: str, file: Path | str) -> ConfigError:
+    """Return the error for a setting whose file this process has no permission to read."""
+    return ConfigError("configuration", key, f"{file}: permission denied; {how_to_allow_reading(file)}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -626,8 +633,7 @@ class _Builder:
                 raise ConfigError(
                     "configuration", f"tls.{name}", "must be set: mutual TLS needs a certificate, key and CA"
                 )
-            if not Path(file).is_file():
-                raise self._wrong(f"tls.{name}", "an existing file")
+            self._check_file(f"tls.{name}", file)
         return TlsConfig(*(Path(file) for file in files.values() if file is not None))
 
     def _grants(self) -> Path | None:
@@ -639,9 +645,19 @@ class _Builder:
                 "authorization.grants",
                 "TLS to be configured, because clients are identified only over TLS",
             )
-        if not Path(file).is_file():
-            raise self._wrong("authorization.grants", "an existing file")
+        self._check_file("authorization.grants", file)
         return Path(file)
+
+    def _check_file(self, key: str, file: str) -> None:
+        """Check that a file exists. It is not read, because --print-config may run as another user."""
+        try:
+            is_file = stat.S_ISREG(os.stat(file).st_mode)
+        except PermissionError as error:
+            raise unreadable(key, file) from error
+        except (OSError, ValueError):
+            is_file = False
+        if not is_file:
+            raise self._wrong(key, "an existing file")
 
     def _login(self, client_advertised: Address) -> Endpoint | None:
         login = self._beside("login", client_advertised)

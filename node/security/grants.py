@@ -19,7 +19,7 @@ from pathlib import Path
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.grants import BadTable, Grant, GrantTable, granted, load, pattern
-from quorumlog.node.config.node_config import ConfigError
+from quorumlog.node.config.node_config import ConfigError, unreadable
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.identity import AUDIT, AUDIT_TOPIC, PRODUCE, Identity
@@ -47,6 +47,8 @@ class Grants:
         if file is not None:
             try:
                 self._stamp, self._table = _stamp(file), load(file)
+            except PermissionError as error:
+                raise unreadable("authorization.grants", file) from error
             except (OSError, BadTable) as error:
                 raise ConfigError("configuration", "authorization.grants", f"{file}: {error}") from error
 

@@ -23,11 +23,12 @@ from cryptography import x509
 from cryptography.x509.oid import NameOID
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.config.node_config import ConfigError, TlsConfig
+from quorumlog.node.config.node_config import ConfigError, TlsConfig, unreadable
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.security.access import Principal
 from quorumlog.proto.identity import BadIdentity, Identity, identify
 from quorumlog.proto.key_types import why_unusable
+from quorumlog.proto.permissions import how_to_allow_reading
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.text import read_path
 
@@ -73,6 +74,10 @@ class Certificates:
             self._stamp = _stamp(files)
             self._loaded = self._load(1)
         except (OSError, InvalidCertificate) as error:
+            if isinstance(error, PermissionError) and error.filename:
+                file = Path(error.filename)
+                key = {files.authority: "authority", files.key: "key"}.get(file, "certificate")
+                raise unreadable(f"tls.{key}", file) from error
             named = f"{files.certificate}, {files.key}, {files.authority}"
             raise ConfigError(
                 "configuration", "tls", f"expected matching PEM files ({named}): {error}"
@@ -141,7 +146,10 @@ class Certificates:
                 return
             self._loaded = self._load(self._loaded.generation + 1)
         except (OSError, InvalidCertificate) as error:
-            logger.error("cannot use the changed TLS files; keeping the previous ones: %s", error)
+            problem = str(error)
+            if isinstance(error, PermissionError) and error.filename:
+                problem += f"; {how_to_allow_reading(error.filename)}"
+            logger.error("cannot use the changed TLS files; keeping the previous ones: %s", problem)
             return
         self._stamp = stamp
         logger.info("reloaded the TLS files; new connections use them")
