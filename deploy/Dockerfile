@@ -21,6 +21,8 @@ RUN python3 -m venv --without-pip /opt/quorumlog \
         python3 -m pip --python /opt/quorumlog/bin/python3 install --no-cache-dir \
             --constraint tools/ci/constraints.txt ".[server,cli,kafka,otel,s3]"; \
     fi
+# COPY would keep the mode that the checkout's umask gave the file, and the classic builder has no --chmod.
+RUN install --mode 0644 deploy/healthcheck.py /opt/quorumlog/
 
 FROM ${BASE}
 # useradd writes this date instead of the current one.
@@ -44,4 +46,3 @@ HEALTHCHECK --interval=10s --timeout=5s --start-period=30s --retries=3 \
 ENTRYPOINT ["quorumlog"]
 CMD ["serve"]
 COPY --from=build /opt/quorumlog /opt/quorumlog
-COPY deploy/healthcheck.py /opt/quorumlog/healthcheck.py

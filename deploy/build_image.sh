@@ -51,7 +51,7 @@ fi
 
 mkdir -p "$stage/context/deploy"
 mv "$stage/wheels" "$stage/context/wheels"
-install -m 0644 "$top/deploy/healthcheck.py" "$stage/context/deploy/"
+cp "$top/deploy/healthcheck.py" "$stage/context/deploy/"
 docker build --quiet --force-rm --build-arg "BASE=$base" --tag "$tag" --file "$top/deploy/Dockerfile" "${@:2}" \
     "$stage/context" >/dev/null
 if [ "$tag" = quorumlog:latest ]; then

@@ -25,6 +25,7 @@ if ! command -v debootstrap >/dev/null; then
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends debootstrap >/dev/null
 fi
 
+umask 022  # the image's users must be able to read what debootstrap creates
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
