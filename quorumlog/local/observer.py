@@ -96,8 +96,9 @@ class ClusterObserver:
 
     async def caught_up(self, timeout_s: float = SETTLED_S) -> Statuses:
         """Return the statuses, once every node has applied the entries committed now."""
-        await self.leader(timeout_s)
-        committed = max((each.commit_index for each in (await self.statuses()).values()), default=0)
+        leader = await self.leader(timeout_s)
+        # The leader counts even if its next response is late: the other nodes may be the ones that lag.
+        committed = max(each.commit_index for each in (leader, *(await self.statuses()).values()))
 
         def applied(seen: Statuses) -> Statuses | None:
             is_complete = {node.node_id for node in self._responsive()} <= set(seen)
