@@ -10,7 +10,7 @@ from pathlib import Path
 from quorumlog.client.connection.tls import Tls
 from quorumlog.local.addresses import Addresses
 from quorumlog.local.authority import Authority, make_authority
-from quorumlog.local.process import STOP_TIMEOUT_S, NodeProcess
+from quorumlog.local.process import STOP_TIMEOUT_S, NodeProcess, UnknownNode
 
 START_TIMEOUT_S = 30.0
 _NAME = "local"
@@ -83,6 +83,8 @@ class ProcessCluster:
         return len(self._nodes)
 
     def __getitem__(self, node_id: str) -> NodeProcess:
+        if node_id not in self._nodes:
+            raise UnknownNode([node_id], self._nodes)
         return self._nodes[node_id]
 
     @property
@@ -115,9 +117,10 @@ class ProcessCluster:
             node.configure(self.settings_of(node.node_id))
 
     def start(self, *node_ids: str) -> None:
-        """Start these nodes, by default all, without waiting until they are ready."""
-        for node_id in node_ids or self._nodes:
-            self[node_id].start()
+        """Start these nodes, by default all, unless they run. It does not wait until they are ready."""
+        for node in [self[node_id] for node_id in node_ids or self._nodes]:
+            if not node.is_running:
+                node.start()
 
     async def serving(self, *node_ids: str) -> None:
         """Wait until these nodes, by default all, are ready. Raises NodeEnded, TimeoutError."""

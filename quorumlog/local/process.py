@@ -7,7 +7,7 @@ import json
 import os
 import signal
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from quorumlog.client.base.errors import QuorumlogError
@@ -39,7 +39,19 @@ class NodeEnded(QuorumlogError):
     @property
     def lacks_port(self) -> bool:
         """Whether the node exited because one of its addresses was in use."""
-        return "cannot be bound" in self.message  # by text: a log; at worst a test cluster starts again
+        # Only the node's log tells. After a wrong match, a test cluster merely starts again.
+        return "cannot be bound" in self.message
+
+
+class UnknownNode(ValueError, KeyError):
+    """A node id that the cluster does not have. It is a KeyError too, for programs that catch that."""
+
+    def __init__(self, unknown: Iterable[str], known: Iterable[str]) -> None:
+        super().__init__(sorted(map(str, unknown)), list(known))
+
+    def __str__(self) -> str:
+        unknown, known = map(", ".join, self.args)
+        return f"unknown nodes: {unknown}; expected {known}"
 
 
 class NodeProcess:
@@ -150,9 +162,11 @@ class NodeProcess:
         self._started().kill()
 
     def terminate(self) -> None:
-        """Send SIGTERM: the node transfers leadership and exits."""
+        """Send SIGTERM: the node transfers leadership and exits. A paused node is resumed for that."""
         self._may_end = True
         self._started().terminate()
+        if self.is_paused:
+            self.resume()
 
     def pause(self) -> None:
         """Send SIGSTOP: the node keeps its connections but does not respond."""
@@ -180,9 +194,9 @@ class NodeProcess:
         return self._process
 
 
-def end_of_log(log: Path) -> str:
+def end_of_log(log: Path, line_count: int = _LOG_LINES_SHOWN) -> str:
     """Return the last lines of a log, for an error message."""
-    lines = log.read_text(errors="replace").splitlines()[-_LOG_LINES_SHOWN:]
+    lines = log.read_text(errors="replace").splitlines()[-line_count:]
     return "\n  ".join([f"the end of {log}:", *lines])
 
 

@@ -11,6 +11,7 @@ They are installed with quorumlog, and pytest finds them without an import:
     base.py         Cluster: the clients, topics and waits of both back ends
     cluster.py      LocalCluster: node processes with fault injection
     compose.py      ComposeCluster: the same on containers, which containers.py controls
+    lease.py        Lease: tells the containers of a killed run from those of a live one
     kafka.py        KafkaCluster: a LocalCluster with Kafka listeners
     relay.py        Relay: a TCP proxy that injects network faults between the nodes
     proxy.py        ClientProxy: a Relay between programs and the nodes

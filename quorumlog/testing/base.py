@@ -10,12 +10,15 @@ from abc import ABC, abstractmethod
 from collections.abc import Coroutine, Iterable, Sequence
 from contextlib import suppress
 from types import TracebackType
-from typing import Any, Literal, TypeVar
+from typing import Any, Final, Literal, TypeVar
 
 from quorumlog.client import AsyncClient, Client, QuorumlogError, Tls, Unavailable, UnknownTopic
 from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.local.observer import SETTLED_S, ClusterObserver, Link, Nodes
+from quorumlog.local.process import UnknownNode
 from quorumlog.testing.proxy import ClientProxy, Port
+
+LOG_LINES: Final = 60  # of each node: enough for a few elections, and short enough for a test's report
 
 _Result = TypeVar("_Result")
 
@@ -110,6 +113,14 @@ class Cluster(ABC):
         self._topics.append(unique)
         return unique
 
+    def logs(self) -> str:
+        """Return the end of every node's log. The report of a failed test shows it."""
+        return "\n".join(f"--- {node_id} ---\n{self._end_of_log(node_id)}" for node_id in self.node_ids)
+
+    @abstractmethod
+    def _end_of_log(self, node_id: str) -> str:
+        """Return the last LOG_LINES lines of a node's log."""
+
     # Faults between programs and the nodes. Without node ids, they apply to all nodes.
 
     def cut_clients(self, *node_ids: str, reset: bool = False) -> None:
@@ -185,9 +196,7 @@ class Cluster(ABC):
 
     def _check_nodes(self, *node_ids: str) -> None:
         if unknown := set(node_ids) - set(self.node_ids):
-            raise ValueError(
-                f"unknown nodes: {', '.join(sorted(unknown))}; expected {', '.join(self.node_ids)}"
-            )
+            raise UnknownNode(unknown, self.node_ids)
 
     def _links_of(self, node_id: str) -> list[Link]:
         self._check_nodes(node_id)
@@ -197,6 +206,8 @@ class Cluster(ABC):
         sides = [set(group) for group in groups]
         named = set().union(*sides)
         self._check_nodes(*named)
+        if shared := sorted(each for each in named if sum(each in side for side in sides) > 1):
+            raise ValueError(f"groups: expected each node in at most one, got {', '.join(shared)} in several")
         sides.append(set(self.node_ids) - named)
         return [
             (one, other) for side in sides for one in side for other in self.node_ids if other not in side

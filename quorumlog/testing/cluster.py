@@ -15,8 +15,8 @@ from typing import Any, Final, Literal, Self
 from quorumlog.local.addresses import free_addresses, free_ports, with_kafka
 from quorumlog.local.cluster import ProcessCluster
 from quorumlog.local.observer import Link
-from quorumlog.local.process import STOP_TIMEOUT_S, NodeEnded
-from quorumlog.testing.base import Cluster, check_slowness
+from quorumlog.local.process import STOP_TIMEOUT_S, NodeEnded, end_of_log
+from quorumlog.testing.base import LOG_LINES, Cluster, check_slowness
 from quorumlog.testing.disk import DiskFaults
 from quorumlog.testing.proxy import ClientProxy, Port
 from quorumlog.testing.relay import Relay
@@ -108,6 +108,10 @@ class LocalCluster(Cluster):
         addresses = self._nodes[node_id].addresses
         return addresses.http if port == "http" else addresses.kafka
 
+    def _end_of_log(self, node_id: str) -> str:
+        log = self._nodes[node_id].log
+        return end_of_log(log, LOG_LINES) if log.exists() else ""
+
     # Faults.
 
     def kill(self, node_id: str) -> None:
@@ -116,14 +120,14 @@ class LocalCluster(Cluster):
         self._thread.run(self._nodes[node_id].ended(STOP_TIMEOUT_S))
 
     def stop(self, node_id: str) -> None:
-        """Stop a node with SIGTERM, and wait for it to exit. A leader transfers leadership first."""
+        """Stop a node with SIGTERM, even a paused one, and wait. A leader transfers leadership first."""
         node = self._nodes[node_id]
         node.terminate()
         if not self._thread.run(node.ended(STOP_TIMEOUT_S)):
             raise TimeoutError(f"{node_id} has not stopped within {STOP_TIMEOUT_S:g} s; its log: {node.log}")
 
     def start(self, *node_ids: str) -> None:
-        """Restart nodes that were killed or stopped, and wait until they are ready."""
+        """Restart these nodes, or all, if they were killed or stopped, and wait until they are ready."""
         self._thread.run(self._start(*node_ids))
 
     def pause(self, node_id: str) -> None:
@@ -138,6 +142,7 @@ class LocalCluster(Cluster):
         """Partition the network: block all traffic between nodes of different groups until heal().
 
         Nodes that are in none of the groups form one more group. It clears earlier faults between nodes.
+        Raises ValueError if a node is in two groups.
         """
         links = self._links_between(groups)
         self._cut_only(links)
@@ -186,6 +191,7 @@ class LocalCluster(Cluster):
 
     def rejoin(self, node_id: str) -> None:
         """Restart a removed node with an empty data directory, add it, and wait until it is a voter."""
+        self._check_nodes(node_id)
         if node_id not in self._observing().removed:
             raise ValueError(f"cannot rejoin {node_id}: it was not removed with remove()")
         node = self._nodes[node_id]
@@ -273,7 +279,8 @@ def _put_behind_proxy(nodes: ProcessCluster) -> ClientProxy:
     for node in nodes:
         name, own = node.node_id, node.addresses
         targets[name, "client"], targets[name, "wire"] = (f"127.0.0.1:{port}" for port in free_ports(2))
-        targets[name, "http"] = own.http
+        if own.http:
+            targets[name, "http"] = own.http
         if own.kafka:
             targets[name, "kafka"] = own.kafka
     proxy = ClientProxy(targets)

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-import secrets
 import shutil
 import subprocess
+import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -18,16 +18,23 @@ from quorumlog.local.observer import SETTLED_S
 from quorumlog.local.process import STOP_TIMEOUT_S
 from quorumlog.proto.extras import require
 from quorumlog.testing.base import Cluster, UnsupportedFault
+from quorumlog.testing.lease import Lease, new_project_name
 from quorumlog.testing.proxy import ClientProxy, Port
 
 require("docker", "testing on containers")
 
-from quorumlog.testing.containers import ComposeError, NodeContainers, connect_to_engine  # noqa: E402
+from quorumlog.testing.containers import (  # noqa: E402
+    ComposeError,
+    NodeContainers,
+    connect_to_engine,
+    remove_project,
+)
 
 __all__ = ["ComposeCluster", "ComposeError", "UnsupportedFault"]
 
 COMPOSE_FILE: Final = Path(__file__).with_name("compose.yaml")
 _PROXIED_FILE: Final = COMPOSE_FILE.with_name("compose.proxied.yaml")
+_NO_VARIABLES_FILE: Final = COMPOSE_FILE.with_name("empty.env")
 # The variables of the compose file for each published port, without the node's id.
 _PORT_VARIABLES: Final[dict[Port, str]] = {
     "client": "QUORUMLOG_PORT",
@@ -75,7 +82,9 @@ class ComposeCluster(Cluster):
 
     - Without `project`, it starts the shipped compose file under a new project name, on free ports, and at
       the end removes it with its volumes. `image` must exist; the default is the one that compose builds.
-      `overrides` are more compose files, and `variables` more variables for them.
+      `overrides` are more compose files, and `variables` more variables for them. Their relative paths are
+      relative to the first of these files, and no `.env` is read.
+    - If a run is killed, the same user's next run on that host removes its project.
     - With `project`, it uses that existing project. At the end, all its nodes run again, without faults, and
       the topics of topic() are deleted.
     - With `proxied`, all addresses for programs on the host are those of a proxy, which cut_clients(),
@@ -95,10 +104,11 @@ class ComposeCluster(Cluster):
         variables: Mapping[str, str] | None = None,
         proxied: bool = False,
     ) -> None:
-        self._files = [COMPOSE_FILE, *map(Path, overrides), *([_PROXIED_FILE] if proxied else [])]
+        files = [Path(each).absolute() for each in overrides]
+        self._files = [COMPOSE_FILE, *files, *([_PROXIED_FILE] if proxied else [])]
         if project is not None and (image or variables or len(self._files) > 1):
             raise ValueError("an existing project takes no image, overrides, variables or proxy")
-        self.project = f"quorumlog-test-{secrets.token_hex(4)}" if project is None else project
+        self.project = new_project_name() if project is None else project
         self._is_own = project is None
         text = COMPOSE_FILE.read_text()
         names = sorted(set(re.findall(r"\$\{(\w+PORT_N\d)", text)))
@@ -106,9 +116,12 @@ class ComposeCluster(Cluster):
         self._variables = dict(zip(names, map(str, free_ports(len(names))), strict=True))
         self._variables |= {"QUORUMLOG_IMAGE": image, **(variables or {})}
         self._proxy = _put_behind_proxy(self._variables) if proxied else None
+        self._images: dict[str, str] = {}  # by node id, after recreate()
         self._nodes = NodeContainers()
+        self._command: list[str] = []
         self._engine: Any = None
-        self._routes: dict[str, list[str]] = {}  # by node id, if they are known
+        self._lease = Lease(self.project)
+        self._routing = threading.RLock()  # a test may inject faults from several threads
         self._ending = ExitStack()
         super().__init__()
 
@@ -120,8 +133,12 @@ class ComposeCluster(Cluster):
                 self._thread.run(self._proxy.open())
             if self._is_own:
                 self._up()
+            else:
+                self._ending.callback(Lease.share(self.project).release)
             self._nodes = NodeContainers.of(self._engine, self.project)
-            self._routes = {node_id: [] for node_id in self.node_ids if self._is_own}
+            if self._is_own:
+                for node in self._nodes:
+                    node.assume_no_routes()
             self._repair()
             if self._is_own:
                 self._thread.run(self._observing().formed())
@@ -139,40 +156,64 @@ class ComposeCluster(Cluster):
         self._nodes[node_id].refresh()
         return self._nodes[node_id].container
 
-    def logs(self) -> str:
-        """Return the end of every node's log."""
-        return "\n".join(f"--- {node.node_id} ---\n{node.log()}" for node in self._nodes)
+    def _end_of_log(self, node_id: str) -> str:
+        return self._nodes[node_id].log()
+
+    def recreate(self, node_id: str, *, image: str | None = None) -> None:
+        """Stop a node, have compose replace its container, and start it: one step of a rolling upgrade.
+
+        The node keeps its volume, its addresses and its network faults, and runs `image` if that is given.
+        On an existing project, this raises UnsupportedFault: run your own `docker compose up` instead.
+        """
+        service = self._nodes[node_id].service
+        if not self._is_own:
+            raise UnsupportedFault("recreate() lacks an existing project's files: run `docker compose up`")
+        wanted = image or self._images.get(node_id, self._variables["QUORUMLOG_IMAGE"])
+        self._require_image(wanted)
+        self.stop(node_id)
+        self._compose(
+            "up", "--no-start", "--no-build", "--no-deps", "--force-recreate", service, image=wanted
+        )
+        self._images[node_id] = wanted
+        self.start(node_id)
+        if image and (running := self.container(node_id).attrs["Config"]["Image"]) != image:
+            raise ComposeError(f"{node_id} still runs {running}: remove its `image` from the override files")
 
     # Faults.
 
     def kill(self, node_id: str) -> None:
         """Kill a node with SIGKILL, and wait until its container has stopped."""
-        container, self._nodes[node_id].is_stopped = self.container(node_id), True
+        container = self._about_to_stop(node_id)
         if self._nodes[node_id].is_running:
             container.kill()
             container.wait(timeout=STOP_TIMEOUT_S)
+        self._route()
 
     def stop(self, node_id: str) -> None:
-        """Stop a node with SIGTERM, and wait for it to exit. A leader transfers leadership first."""
-        self._nodes[node_id].is_stopped = True
-        self.container(node_id).stop(timeout=int(STOP_TIMEOUT_S))
+        """Stop a node with SIGTERM, even a paused one, and wait. A leader transfers leadership first."""
+        self.resume(node_id)
+        self._about_to_stop(node_id).stop(timeout=int(STOP_TIMEOUT_S))
+        self._route()
 
     def start(self, *node_ids: str) -> None:
-        """Restart nodes that were killed or stopped, and wait until they respond. Network faults remain."""
+        """Restart these nodes, or all, if they were killed or stopped, and wait. Network faults remain."""
         self._check_nodes(*node_ids)
-        for node in (self._nodes[each] for each in node_ids or self.node_ids):
+        nodes = [self._nodes[each] for each in node_ids or self.node_ids]
+        for node in nodes:
             node.refresh()
             if not node.is_running:
                 node.container.start()
-                self._routes[node.node_id] = []
+                if any(node.node_id in link for link in list(self._cut)):
+                    with node.held():  # or it could reach its peers before the routes are set
+                        self._route()
             node.is_stopped = False
         self._route()
-        self._thread.run(self._responding(node_ids or self.node_ids))
+        self._thread.run(self._responding([node.node_id for node in nodes if not node.is_paused]))
 
     def pause(self, node_id: str) -> None:
         """Freeze a node's container. Its connections stay open, but it does not respond."""
         container = self.container(node_id)
-        if not self._nodes[node_id].is_paused:
+        if self._nodes[node_id].is_running and not self._nodes[node_id].is_paused:
             container.pause()
 
     def resume(self, node_id: str) -> None:
@@ -186,6 +227,7 @@ class ComposeCluster(Cluster):
         """Partition the network: block all traffic between nodes of different groups until heal().
 
         Nodes that are in none of the groups form one more group. It clears earlier faults between nodes.
+        Raises ValueError if a node is in two groups.
         """
         self._cut_only(self._links_between(groups))
         self._route()
@@ -201,17 +243,37 @@ class ComposeCluster(Cluster):
 
     # Internal.
 
+    def _about_to_stop(self, node_id: str) -> Any:
+        """Return a node's container, and keep other threads from setting its routes while it exits."""
+        with self._routing:
+            container = self.container(node_id)
+            self._nodes[node_id].is_stopped = True
+        return container
+
     def _route(self) -> None:
-        """Apply the network faults. A restart clears a container's routes, and may change its address."""
-        for node in self._nodes:
-            node.refresh()
-        for node in (each for each in self._nodes if each.is_running and not each.is_paused):
-            ips = sorted(
-                ip for one, other in self._cut if one == node.node_id for ip in self._nodes[other].ips
-            )
-            if self._routes.get(node.node_id) != ips:
-                node.drop_packets_to(ips)
-                self._routes[node.node_id] = ips
+        """Apply the network faults to the containers as they are now.
+
+        A container that stops loses its routes and its address, which the engine gives to the next one.
+        """
+        with self._routing:
+            for node in self._nodes:
+                node.refresh()
+            for node in (each for each in self._nodes if each.is_running and not each.is_stopped):
+                peers = [self._nodes[other] for one, other in list(self._cut) if one == node.node_id]
+                node.drop_packets_to(sorted(ip for peer in peers for ip in peer.ips))
+
+    async def _leader(self, timeout_s: float) -> str:
+        await self._follow()
+        return await super()._leader(timeout_s)
+
+    async def _caught_up(self, timeout_s: float) -> None:
+        await self._follow()
+        await super()._caught_up(timeout_s)
+
+    async def _follow(self) -> None:
+        """Extend the network faults to a container that the test has restarted or recreated by itself."""
+        if self._cut:
+            await asyncio.to_thread(self._route)
 
     def _repair(self) -> None:
         self._heal_clients()
@@ -234,22 +296,43 @@ class ComposeCluster(Cluster):
     def _up(self) -> None:
         if (command := compose_command()) is None:
             raise ComposeError("neither `docker compose` nor `docker-compose` is installed")
-        if not self._engine.images.list(image := self._variables["QUORUMLOG_IMAGE"]):
+        self._require_image(self._variables["QUORUMLOG_IMAGE"])
+        self._command = [*command, "--project-name", self.project, f"--env-file={_NO_VARIABLES_FILE}"]
+        self._command += [f"--file={each}" for each in self._files]
+        if overrides := self._files[1:]:
+            self._command += ["--project-directory", str(overrides[0].parent)]
+        engine_id = self._engine.info().get("ID", "")
+        for lease in Lease.abandoned(engine_id):
+            if remove_project(self._engine, lease.project):
+                lease.forget()
+        self._lease = Lease.create(self.project, engine_id)
+        self._ending.callback(self._lease.release)
+        self._ending.callback(self._down)
+        self._compose("up", "--detach", "--no-build")
+
+    def _down(self) -> None:
+        self._compose("down", "--volumes", "--remove-orphans", "--timeout=0")
+        if remove_project(self._engine, self.project):  # compose succeeds even if a volume is still in use
+            self._lease.forget()
+
+    def _require_image(self, image: str) -> None:
+        if not self._engine.images.list(image):
             raise ComposeError(
                 f"the image {image} is missing: run `docker compose build` in a checkout of quorumlog, "
                 "or name another image"
             )
-        command += ["--project-name", self.project, *(f"--file={each.absolute()}" for each in self._files)]
-        self._ending.callback(
-            self._compose, [*command, "down", "--volumes", "--remove-orphans", "--timeout=0"]
-        )
-        self._compose([*command, "up", "--detach", "--no-build"])
 
-    def _compose(self, command: Sequence[str]) -> None:
+    def _compose(self, *arguments: str, image: str | None = None) -> None:
+        command = [*self._command, *arguments]
         inherited = {name: value for name, value in os.environ.items() if not _NOT_INHERITED.match(name)}
-        environment = inherited | self._variables
         done = subprocess.run(
-            command, env=environment, capture_output=True, text=True, timeout=_COMMAND_S, check=False
+            command,
+            env=inherited | self._variables | ({"QUORUMLOG_IMAGE": image} if image else {}),
+            pass_fds=self._lease.descriptors,  # after a kill, compose may still be creating containers
+            capture_output=True,
+            text=True,
+            timeout=_COMMAND_S,
+            check=False,
         )
         if done.returncode:
             raise ComposeError(f"`{' '.join(command)}` has failed:\n{done.stderr[-4000:]}")

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import sys
+from collections.abc import Generator, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -17,6 +18,8 @@ if TYPE_CHECKING:
 
 _CONTAINER_OPTIONS = "quorumlog_compose", "quorumlog_project", "quorumlog_image"
 _PROXIED = "quorumlog_proxied"
+# The fixtures' clusters in the current test, whose arguments lack those from getfixturevalue().
+_in_use: list[Any] = []
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -45,6 +48,22 @@ def pytest_configure(config: pytest.Config) -> None:
             raise pytest.UsageError(str(error)) from None
 
 
+@pytest.hookimpl(hookwrapper=True)  # `wrapper=True` would break every run of an older pytest
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+    """Add the nodes' logs to a failure's report, also for a cluster from the user's own fixture."""
+    outcome = yield
+    base = sys.modules.get("quorumlog.testing.base")
+    if base is None or outcome.excinfo is not None or not (report := outcome.get_result()).failed:
+        return
+    values = [*_in_use, *(getattr(item, "funcargs", None) or {}).values()]
+    for cluster in dict.fromkeys(each for each in values if issubclass(type(each), base.Cluster)):
+        try:
+            logs = cluster.logs()
+        except Exception as error:  # noqa: BLE001 - it would end the run, and hide the test's failure
+            logs = f"the logs cannot be read: {error!r}"
+        report.sections.append(("Logs of the quorumlog nodes", logs))
+
+
 def _require(extra: str) -> None:
     from quorumlog.proto.extras import require
 
@@ -67,9 +86,11 @@ def _is_proxied(request: pytest.FixtureRequest) -> bool:
 def _for_one_test(request: pytest.FixtureRequest, name: str, *, proxied: bool) -> Iterator[Any]:
     """Yield the session's cluster from the fixture `name`, or its twin behind a proxy, and then reset it."""
     cluster = request.getfixturevalue(f"{name}_proxied" if proxied else name)
+    _in_use.append(cluster)
     try:
         yield cluster
     finally:
+        _in_use.remove(cluster)
         cluster.reset()
 
 

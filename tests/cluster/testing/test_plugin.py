@@ -36,6 +36,29 @@ def test_the_next_one_finds_it_well(quorumlog_cluster):
     assert len(set(names)) == 2
 """
 
+_FAILING = """
+import pathlib, pytest
+from quorumlog.testing.cluster import LocalCluster
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with LocalCluster(tmp_path_factory.mktemp("cluster"), 1) as cluster:
+        yield cluster
+
+@pytest.mark.parametrize("passes", [True, False])
+def test_own(cluster, passes):
+    pathlib.Path("line").write_text(cluster.logs().splitlines()[-1])
+    assert passes
+
+@pytest.mark.quorumlog_proxied
+def test_shipped_as_an_argument(quorumlog_cluster):
+    assert False
+
+@pytest.mark.quorumlog_proxied
+def test_shipped_on_request(request):
+    assert not request.getfixturevalue("quorumlog_cluster")
+"""
+
 
 @pytest.mark.long
 def test_an_embedded_log_of_its_own_for_each_test(pytester: pytest.Pytester) -> None:
@@ -47,6 +70,22 @@ def test_an_embedded_log_of_its_own_for_each_test(pytester: pytest.Pytester) -> 
 def test_one_cluster_for_all_and_topics_for_each(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(_CLUSTER)
     pytester.runpytest_subprocess(*PLAIN).assert_outcomes(passed=3)
+
+
+def test_only_a_failed_tests_report_has_the_nodes_logs(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile(_FAILING)
+    run = pytester.runpytest_subprocess(*PLAIN, "-rA", "-k", "own")
+    run.assert_outcomes(passed=1, failed=1)
+    assert run.stdout.str().count("--- n1 ---") == 1
+    assert (pytester.path / "line").read_text() in run.stdout.str()
+
+
+@pytest.mark.long
+def test_the_report_has_the_logs_of_the_shipped_fixtures(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile(_FAILING)
+    run = pytester.runpytest_subprocess(*PLAIN, "-k", "shipped")
+    run.assert_outcomes(failed=2)
+    assert run.stdout.str().count("--- n3 ---") == 2
 
 
 @pytest.mark.long
