@@ -2,7 +2,7 @@
 
 It asks the gRPC health service, like `quorumlog health`. Since it runs every few seconds, it imports only
 `socket` and encodes its HTTP/2 request by hand (RFC 9113): 25 ms of processor time instead of 250. With TLS
-it runs `quorumlog health`.
+it presents the node's own certificate, which may call the health service.
 
     python3 -I -S healthcheck.py
 """
@@ -27,12 +27,15 @@ EMPTY_MESSAGE = bytes(5)  # HealthCheckRequest(service=""), with the prefix of g
 
 def main() -> int:
     """Check the node at `client.listen`."""
-    if any(name.startswith("QUORUMLOG_TLS__") for name in os.environ):
+    given = {name.removeprefix("QUORUMLOG_") for name, value in os.environ.items() if value}
+    has_tls = any(name.startswith("TLS__") for name in given)
+    # The CLI takes over if it is set up for this node, or if a configuration file names the certificate.
+    if has_tls and (given >= {"SERVERS", "CA"} or not given >= {"TLS__CERTIFICATE", "TLS__KEY"}):
         os.execvp("quorumlog", ["quorumlog", "health"])
     host, _, port = os.environ.get("QUORUMLOG_CLIENT__LISTEN", "0.0.0.0:9650").rpartition(":")
     host = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "[::]": "::1"}.get(host, host.strip("[]"))
     try:
-        serves = is_serving(host, int(port))
+        serves = is_serving(host, int(port), has_tls)
     except (OSError, EOFError, ValueError) as error:
         print(f"{host}:{port}: {error!r}", file=sys.stderr)
         return 1
@@ -40,9 +43,24 @@ def main() -> int:
     return 0 if serves else 1
 
 
-def is_serving(host: str, port: int) -> bool:
+def connect(host: str, port: int, has_tls: bool) -> socket.socket:
+    """Connect to the node. Raises OSError."""
+    connection = socket.create_connection((host, port), TIMEOUT_S)
+    if not has_tls:
+        return connection
+    import ssl
+
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # The server is this container's own node, and its certificate need not name the loopback address.
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.load_cert_chain(os.environ["QUORUMLOG_TLS__CERTIFICATE"], os.environ["QUORUMLOG_TLS__KEY"])
+    context.set_alpn_protocols(["h2"])
+    return context.wrap_socket(connection)
+
+
+def is_serving(host: str, port: int, has_tls: bool) -> bool:
     """Call grpc.health.v1.Health/Check: does it serve? Raises OSError, EOFError, ValueError."""
-    with socket.create_connection((host, port), TIMEOUT_S) as connection:
+    with connect(host, port, has_tls) as connection:
         connection.sendall(request(f"{host}:{port}".encode()))
         with connection.makefile("rb") as answer:
             taken = 0

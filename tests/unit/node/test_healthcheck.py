@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.local_node import LocalNode
+from tests.support.certificates import TestAuthority
+from tests.support.local_node import LocalNode, config_for
 
 SCRIPT = Path(__file__).parents[3] / "deploy" / "healthcheck.py"
 
@@ -72,9 +73,28 @@ async def test_what_never_answers_is_not_waited_for() -> None:
     assert "timed out" in said
 
 
-async def test_with_tls_the_command_takes_over(tmp_path: Path) -> None:
+async def test_with_tls_the_nodes_own_certificate_is_enough(tmp_path: Path) -> None:
+    files = TestAuthority(tmp_path / "certs").node("n1", ["n1"])
+    settings = {f"tls__{name}": str(getattr(files, name)) for name in ("certificate", "key", "authority")}
+    variables = {f"QUORUMLOG_{name.upper()}": file for name, file in settings.items()}
+    node = await LocalNode.start(config_for(tmp_path / "data", **settings))
+    try:
+        assert await check(node.address, **variables) == (0, f"{node.address}: serving\n")
+        await node.grpc.health.stop()
+        assert await check(node.address, **variables) == (1, f"{node.address}: not serving\n")
+    finally:
+        await node.stop()
+
+
+async def test_an_empty_variable_does_not_mean_tls(node: LocalNode) -> None:
+    assert (await check(node.address, QUORUMLOG_TLS__KEY=""))[0] == 0
+
+
+@pytest.mark.parametrize("names", ["TLS__AUTHORITY", "TLS__CERTIFICATE TLS__KEY SERVERS CA"])
+async def test_with_other_tls_settings_the_command_takes_over(tmp_path: Path, names: str) -> None:
     command = tmp_path / "quorumlog"
     command.write_text('#!/bin/sh\necho "quorumlog $*"\nexit 3\n')
     command.chmod(0o755)
-    outcome = await check("127.0.0.1:1", QUORUMLOG_TLS__CA="ca.pem", PATH=f"{tmp_path}:{os.environ['PATH']}")
+    variables = {f"QUORUMLOG_{name}": "set" for name in names.split()}
+    outcome = await check("127.0.0.1:1", **variables, PATH=f"{tmp_path}:{os.environ['PATH']}")
     assert outcome == (3, "quorumlog health\n")
