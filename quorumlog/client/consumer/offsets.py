@@ -81,10 +81,10 @@ def freshness(connection: Connection, consistency: Consistency) -> dict[str, Any
 
 
 async def offsets_of(
-    connection: Connection, topic: str, consistency: Consistency, where: StartAt
+    connection: Connection, topic: str, consistency: Consistency, where: StartAt, topic_id: int = 0
 ) -> dict[int, int]:
-    """Resolve one position to an offset in each partition of a topic. Raises UnknownTopic."""
-    fresh, deadline = freshness(connection, consistency), connection.deadline()
+    """Resolve one position to an offset in each partition of a topic. Raises UnknownTopic, TopicReplaced."""
+    fresh, deadline = freshness(connection, consistency) | {"topic_id": topic_id}, connection.deadline()
     topic = topic_name(topic)
     while True:
         count = await connection.topics.partitions(topic, deadline=deadline)

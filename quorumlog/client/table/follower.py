@@ -96,12 +96,28 @@ class TableFollower:
 
     async def catch_up(self, consistency: Consistency) -> None:
         """Wait until the store has reached the topic's current end offsets."""
-        await self.reach(await offsets_of(self._connection, self._topic, consistency, LATEST))
+        while True:
+            topic_id = self.topic_id
+            try:
+                ends = await offsets_of(self._connection, self._topic, consistency, LATEST, topic_id)
+            except errors.TopicReplaced:
+                await self._left(topic_id)
+                continue
+            if topic_id in (0, self.topic_id):
+                await self.reach(ends)
+            if topic_id in (0, self.topic_id):
+                return
 
     async def reach(self, ends: Mapping[int, int]) -> None:
-        """Wait until the store has all records before these offsets. Raises if consuming has failed."""
+        """Wait until the store has all records before these offsets. Raises if consuming has failed.
+
+        The wait ends if the topic is recreated meanwhile, because the new one may never get that far.
+        """
+        topic_id = self.topic_id
         while not self.positions or not all(self._has(partition, end) for partition, end in ends.items()):
             await self._check()
+            if topic_id and self.topic_id not in (0, topic_id):
+                return
             if not ends.keys() <= self.positions.keys():
                 self._look_at_s = 0.0
             self._moved.clear()
@@ -109,12 +125,15 @@ class TableFollower:
 
     async def leave(self, topic_id: int) -> None:
         """Wait until the store has been reloaded from the successor of this deleted topic."""
+        await self._left(topic_id)
+        await self.loaded()
+
+    async def _left(self, topic_id: int) -> None:
         while self.topic_id == topic_id:
             await self._check()
             self._look_at_s = 0.0
             self._moved.clear()
             await self._moved.wait()
-        await self.loaded()
 
     def _has(self, partition: int, end: int) -> bool:
         return self.positions.get(partition, 0) >= max(end, self._whole_at.get(partition, 0))

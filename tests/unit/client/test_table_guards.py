@@ -216,3 +216,23 @@ def test_a_blocking_table_names_the_key_of_an_undecodable_value(tmp_path):
             for read in lambda: table.get(b"ada"), lambda: table.entry(b"ada"), table.items:
                 with pytest.raises(json.JSONDecodeError, match="b'ada'"):
                     read()
+
+
+@pytest.mark.parametrize("consistency", ["session", "linearizable"])
+async def test_a_consistent_read_never_returns_a_value_of_the_deleted_topic(log, lag, consistency):
+    await log.create_topic("t")
+    async with log.table("t") as table:
+        await table.put(b"k", b"old")
+        lag.begin()
+        await recreate(log, b"k")
+        assert await lag.end_during(table, table.get(b"k", consistency=consistency)) == b"successor"
+
+
+async def test_a_write_does_not_wait_for_offsets_that_the_recreated_topic_lacks(log):
+    await log.create_topic("t")
+    async with log.table("t") as table:
+        await table.put(b"k", b"first")
+        waiting = asyncio.create_task(table._follower.reach({0: 5}))
+        await until(lambda: table._follower._moved._waiters)
+        await recreate(log, b"k")
+        await until(waiting.done, units=10)
