@@ -2,9 +2,7 @@
 
 import os
 import re
-import shlex
 import shutil
-import subprocess
 import uuid
 from contextlib import contextmanager
 
@@ -14,9 +12,8 @@ from quorumlog import Client, __version__
 from tests.compat.previous import COMMITS
 from tests.compat.previous.build import CHECKOUT, released_build
 from tests.support.compose import DEPLOY, NODES
-from tests.support.docs.pages import DOCS, TOP, blocks
-from tests.support.nodes import free_ports
-from tests.support.waiting import UNIT_S
+from tests.support.compose_guide import Repository, orders_on
+from tests.support.docs.pages import TOP
 
 pytestmark = pytest.mark.timeout(1200)
 
@@ -25,66 +22,6 @@ UNDO = "mv old/"
 DELETE_OLD = "rm -rf old"
 BACKED_UP = [b"before the backup"]
 WRITTEN = [*BACKED_UP, b"after the backup"]
-
-
-class Repository:
-    """Runs the guide's blocks. Only the project's name, its ports and its images differ."""
-
-    def __init__(self, directory, compose, images):
-        self.directory = directory
-        self._docker = f'docker() {{ if [ $1 = compose ]; then shift; command {shlex.join(compose)} "$@"; '
-        self._docker += 'else command docker "$@"; fi; }'
-        self._names = {**images, "sudo ": ""}
-        ports = set(re.findall(r"\$\{(\w+PORT_N\d)", (DEPLOY / "compose.yaml").read_text()))
-        self._ports = dict(zip(ports, map(str, free_ports(len(ports))), strict=True))
-        self.servers = [f"localhost:{self._ports[f'QUORUMLOG_PORT_{node.upper()}']}" for node in NODES]
-
-    def block(self, part):
-        (text,) = (each.text for each in blocks(DOCS / "operate" / "compose.md") if part in each.text)
-        for shown, real in self._names.items():
-            text = text.replace(shown, real)
-        return text
-
-    def run(self, script):
-        return subprocess.run(
-            ["bash", "-ec", f"{self._docker}\n{script}"],
-            cwd=self.directory,
-            env=os.environ | self._ports,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            text=True,
-            timeout=240 * UNIT_S,
-            check=True,
-        ).stdout
-
-    def paste(self, part):
-        """Return a block's exit code in an interactive shell, which has no `set -e` and must stay open."""
-        status = self.directory / "status"
-        status.unlink(missing_ok=True)
-        subprocess.run(
-            ["bash", "--norc", "-ic", f"{self._docker}\n{self.block(part)}echo $? > {status.name}"],
-            cwd=self.directory,
-            env=os.environ | self._ports,
-            stdin=subprocess.DEVNULL,
-            timeout=240 * UNIT_S,
-            start_new_session=True,  # or the shell would take over pytest's terminal
-            check=True,
-        )
-        return int(status.read_text())
-
-    def in_volume(self, node, command):
-        self.run(f"docker compose run --rm -w /var/lib/quorumlog --entrypoint sh {node} -ec '{command}'")
-
-    def write(self, value):
-        with Client(self.servers, connect_timeout_ms=60_000) as client, client.producer() as producer:
-            producer.send("orders", value)
-
-    def orders(self):
-        """Return the records of the topic, which must be the same on all nodes."""
-        with Client(self.servers, connect_timeout_ms=60_000) as client:
-            first, *others = (orders_on(client, node) for node in NODES)
-        assert others == [first, first]
-        return first
 
 
 @pytest.fixture
@@ -137,11 +74,6 @@ def backed_up(compose, image, tmp_path):
         shop.run(shop.block("backup create"))
         shop.write(WRITTEN[1])
         yield shop
-
-
-def orders_on(client, node):
-    with client.consumer("orders", from_node=node, end="latest", consistency="linearizable") as consumer:
-        return [record.value for record in consumer]
 
 
 @pytest.mark.long(reason="it takes minutes, and has no mishap")
@@ -295,7 +227,7 @@ def test_a_new_cluster_takes_its_settings_and_fails_over(compose, image, tmp_pat
         shop.run(shop.block("quorumlog doctor"))
         assert "7d" in shop.run("docker compose exec n2 quorumlog cluster config get log.retention_age")
         assert re.findall(r"(\w+) is ignored", shop.run("docker compose logs n2 2>&1")) == ["QUORUMLOG_DATA"]
-        assert shop.run(shop.block("kill n1")).splitlines()[-2:] == ["espresso", "tea"]
+        assert shop.run(shop.block("--from follower")).splitlines()[-2:] == ["espresso", "tea"]
 
 
 def test_the_check_of_variable_names_also_works_in_a_checkout(tmp_path):

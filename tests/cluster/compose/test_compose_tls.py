@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.compose.test_compose_guide import Repository
 from tests.support.compose import DEPLOY, NODES, ensure_base
+from tests.support.compose_guide import Repository
 from tests.support.docs.pages import TOP
 from tests.support.nodes import free_ports
 
