@@ -1,6 +1,5 @@
 """What a run removes of other runs' projects. With its own state directory, a test sees only its own runs."""
 
-import signal
 import subprocess
 import sys
 import uuid
@@ -9,7 +8,7 @@ from contextlib import ExitStack
 import pytest
 
 from quorumlog.testing.containers import PROJECT_LABEL, remove_project
-from quorumlog.testing.lease import new_project_name
+from quorumlog.testing.lease import Lease, new_project_name
 from tests.support.compose import left_of
 
 pytestmark = pytest.mark.timeout(1200)
@@ -32,27 +31,23 @@ def test_fails(quorumlog_cluster):
 """
 
 
-@pytest.mark.long(reason="it starts three clusters; tests/unit/testing/test_lease.py has the rules")
+@pytest.mark.long(reason="it starts two clusters; tests/unit/testing/test_lease.py has the rules")
 def test_the_next_run_removes_only_the_killed_runs_project(docker_engine, image, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
 
-    def start():
-        command = [sys.executable, "-c", WAITING, image]
-        run = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
-        project = run.stdout.readline().decode().strip()
-        assert project
-        return run, project
-
     with ExitStack() as stack:
-        killed, abandoned = start()
-        stack.callback(remove_project, docker_engine, abandoned)
-        stopped, live = start()
-        stopped.send_signal(signal.SIGSTOP)  # as in a debugger
-        stack.callback(stopped.send_signal, signal.SIGCONT)
-        foreign = new_project_name()  # of a run on another host, or of a user who has chosen such a name
-        stack.callback(docker_engine.volumes.create(f"{foreign}_n1", labels={PROJECT_LABEL: foreign}).remove)
-        killed.kill()
-        killed.wait()
+        # The second is that of a run on another host, or of a user who has chosen such a name.
+        live, foreign = new_project_name(), new_project_name()
+        lease = Lease.create(live, docker_engine.info()["ID"])
+        stack.callback(lease.release)
+        for each in (live, foreign):
+            docker_engine.volumes.create(f"{each}_n1", labels={PROJECT_LABEL: each})
+            stack.callback(remove_project, docker_engine, each)
+        command = [sys.executable, "-c", WAITING, image]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as run:
+            assert (abandoned := run.stdout.readline().strip())
+            stack.callback(remove_project, docker_engine, abandoned)
+            run.kill()
         assert len(left_of(docker_engine, abandoned)) == 7
 
         (tmp_path / "test_it.py").write_text(FAILING)
@@ -60,8 +55,8 @@ def test_the_next_run_removes_only_the_killed_runs_project(docker_engine, image,
         report = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False).stdout
         assert (tmp_path / "line").read_text() in report
         projects = abandoned, (tmp_path / "project").read_text(), live, foreign
-        assert [len(left_of(docker_engine, each)) for each in projects] == [0, 0, 7, 1]
-    assert [path for path in (tmp_path / "state").rglob("*") if path.is_file()] == []
+        assert [len(left_of(docker_engine, each)) for each in projects] == [0, 0, 1, 1]
+    assert [path.name for path in (tmp_path / "state").rglob("*") if path.is_file()] == [live]
 
 
 def test_what_others_may_use_is_not_removed_with_a_project(docker_engine, image):

@@ -74,7 +74,7 @@ def test_one_cluster_for_all_and_topics_for_each(pytester: pytest.Pytester) -> N
 
 def test_only_a_failed_tests_report_has_the_nodes_logs(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(_FAILING)
-    run = pytester.runpytest_subprocess(*PLAIN, "-rA", "-k", "own")
+    run = pytester.runpytest_subprocess(*PLAIN, "-rA", "-k", "test_own")
     run.assert_outcomes(passed=1, failed=1)
     assert run.stdout.str().count("--- n1 ---") == 1
     assert (pytester.path / "line").read_text() in run.stdout.str()
@@ -83,7 +83,7 @@ def test_only_a_failed_tests_report_has_the_nodes_logs(pytester: pytest.Pytester
 @pytest.mark.long
 def test_the_report_has_the_logs_of_the_shipped_fixtures(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(_FAILING)
-    run = pytester.runpytest_subprocess(*PLAIN, "-k", "shipped")
+    run = pytester.runpytest_subprocess(*PLAIN, "-k", "test_shipped")
     run.assert_outcomes(failed=2)
     assert run.stdout.str().count("--- n3 ---") == 2
 
