@@ -45,7 +45,8 @@ def test_the_next_run_removes_only_the_killed_runs_project(docker_engine, image,
             stack.callback(remove_project, docker_engine, each)
         command = [sys.executable, "-c", WAITING, image]
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as run:
-            assert (abandoned := run.stdout.readline().strip())
+            abandoned = run.stdout.readline().strip()
+            assert abandoned
             stack.callback(remove_project, docker_engine, abandoned)
             run.kill()
         assert len(left_of(docker_engine, abandoned)) == 7
