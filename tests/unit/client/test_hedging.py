@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Coroutine
 from typing import Any
 
@@ -136,7 +137,7 @@ def test_a_request_whose_copy_would_have_an_effect_is_not_hedged():
 async def test_a_forwarded_request_outlasts_its_hedges_while_the_leader_is_unreachable():
     endpoints = AddressBook(["follower:1", "follower:2"], lambda: 0.5)
     endpoints.set_leader("leader:1")
-    endpoints.failed("leader:1", 0.0)
+    endpoints.failed("leader:1", time.monotonic())
     leader_was_asked = asyncio.Event()
 
     async def attempt(target):
