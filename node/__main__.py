@@ -113,6 +113,7 @@ def run(config: Config) -> int:
     from quorumlog.node.event_loop import EventLoop
 
     gc.set_threshold(*GC_THRESHOLDS)
+    gc.freeze()  # what the imports have created stays, so the collections of the start need not scan it
     gc.enable()
     # If Hypothesis is installed, kio imports it. That takes seconds, and writes into the working directory.
     sys.modules.setdefault("hypothesis", None)  # type: ignore[arg-type]  # None makes the import fail

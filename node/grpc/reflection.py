@@ -29,15 +29,19 @@ def reflect(servers: Iterable[grpc.aio.Server]) -> None:
     # In the default pool, our ErrorInfo would conflict with that of googleapis-common-protos.
     pool = descriptor_pool.DescriptorPool()
     pool.Add(_error_info_file())
+    added: set[str] = set()
     for name in services:
-        _add_with_imports(pool, descriptor_pool.Default().FindServiceByName(name).file)
+        _add_with_imports(pool, descriptor_pool.Default().FindServiceByName(name).file, added)
     for server in servers:
         reflection.enable_server_reflection(services, server, pool)
 
 
-def _add_with_imports(pool: descriptor_pool.DescriptorPool, file: FileDescriptor) -> None:
+def _add_with_imports(pool: descriptor_pool.DescriptorPool, file: FileDescriptor, added: set[str]) -> None:
+    if file.name in added:  # the pool would parse it again, to compare it
+        return
+    added.add(file.name)
     for imported in file.dependencies:
-        _add_with_imports(pool, imported)
+        _add_with_imports(pool, imported, added)
     pool.AddSerializedFile(file.serialized_pb)
 
 
