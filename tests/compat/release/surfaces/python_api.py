@@ -17,7 +17,7 @@ import textwrap
 import warnings
 from collections.abc import Iterable, Iterator
 from functools import cache
-from importlib import metadata
+from importlib import import_module, metadata
 from inspect import Parameter
 from itertools import zip_longest
 from pathlib import Path
@@ -149,11 +149,28 @@ def _expand(name: str) -> Iterator[tuple[str, Any]]:
 def _find(name: str) -> Any:
     """Return the object with this dotted name; None for an attribute that only instances have."""
     try:
-        return pkgutil.resolve_name(name)
+        return pkgutil.resolve_name(_with_colon(name))
     except (AttributeError, ImportError, ValueError):
         parent, _, key = name.rpartition(".")
         owner = _find(parent) if parent else None
         return None if inspect.isclass(owner) and key in _members(owner) else _MISSING
+
+
+def _with_colon(name: str) -> str:
+    """Mark where the module's name ends. Otherwise each member of a class costs a failing import."""
+    module, *rest = name.split(".")
+    while rest and _is_module(f"{module}.{rest[0]}"):
+        module += f".{rest.pop(0)}"
+    return f"{module}:{'.'.join(rest)}"
+
+
+@cache
+def _is_module(name: str) -> bool:
+    try:
+        import_module(name)
+    except ImportError:
+        return False
+    return True
 
 
 @cache
