@@ -39,8 +39,8 @@ class NodeEnded(QuorumlogError):
     @property
     def lacks_port(self) -> bool:
         """Whether the node exited because one of its addresses was in use."""
-        # Only the node's log tells. After a wrong match, a test cluster merely starts again.
-        return "cannot be bound" in self.message
+        # After a wrong match, a test cluster merely starts again.
+        return "cannot be bound" in self.message  # by text: only the node's log tells why it has exited
 
 
 class UnknownNode(ValueError, KeyError):

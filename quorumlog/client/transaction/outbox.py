@@ -20,7 +20,7 @@ from quorumlog.client.connection.connection import Connection
 from quorumlog.client.transaction.commit import TransactionOptions, TransactionResult, commit
 from quorumlog.client.transaction.content import Content, Sent, counted_size
 from quorumlog.client.transaction.transactor import Transactor
-from quorumlog.proto.batch import Record
+from quorumlog.proto import batch
 from quorumlog.proto.protocol import MIB, TRANSACTION_BYTES_MAX
 from quorumlog.proto.tasks import spawn
 
@@ -215,7 +215,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
             )
         except errors.RecordTooLarge as error:
             return _of_row(error, mark), mark
-        record = Record(value_bytes, key_bytes, pairs, stamp)
+        record = batch.Record(value_bytes, key_bytes, pairs, stamp)
         if (size := counted_size(record)) > TRANSACTION_BYTES_MAX:
             problem = f"its {size} bytes exceed a transaction's limit of {TRANSACTION_BYTES_MAX // MIB} MiB"
             return _of_row(errors.TransactionTooLarge(problem), mark), mark
