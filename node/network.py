@@ -48,15 +48,10 @@ class Network:
         self._kafka: KafkaListener | None = None
         self._http: HttpListener | None = None
         self._raft_group: RaftGroup | None = None  # set by `listeners`, after the port is bound
-        interceptor = (
-            AuthInterceptor(config.cluster, self._grants, self._is_member)
-            if self.certificates is not None
-            else None
-        )
-        self._port = open_port(config, interceptor, self.certificates)
+        self._port = open_port(config, self._new_interceptor(), self.certificates)
         self.address = self._port.address
         servers = [self._port.server]
-        self._external = open_external_port(config, interceptor, self.certificates)
+        self._external = open_external_port(config, self._new_interceptor(), self.certificates)
         if self._external is not None:
             servers.append(self._external.server)
         self._login: LoginListener | None = None
@@ -64,6 +59,12 @@ class Network:
             self._login = LoginListener(config, self._grants, self.certificates)
             servers.append(self._login.port.server)
         reflect(servers)
+
+    def _new_interceptor(self) -> AuthInterceptor | None:
+        """Each server needs its own: it caches that server's handlers, which name the server's addresses."""
+        if self.certificates is None:
+            return None
+        return AuthInterceptor(self._config.cluster, self._grants, self._is_member)
 
     def listeners(
         self, raft_group: RaftGroup, services: Services, statuses: StatusCollector

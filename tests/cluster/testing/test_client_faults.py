@@ -56,6 +56,17 @@ def test_while_packets_vanish_a_program_does_not_notice_that_a_node_has_died(clu
                     connection.recv(1)
 
 
+def test_with_tls_the_nodes_advertise_the_proxy_too(tmp_path):
+    """The fixture has called the ordinary port first."""
+    with LocalCluster(tmp_path, 1, tls=True, proxied=True) as cluster:
+        topic, client = cluster.topic(), cluster.client()
+        assert [node.client_address for node in client.status().nodes] == [cluster.address("n1")]
+        producer = client.producer(delivery_timeout_ms=QUICK_MS)
+        cluster.cut_clients(reset=True)
+        with pytest.raises(QuorumlogError):
+            producer.send(topic, b"around the proxy")
+
+
 def test_wrong_arguments_and_a_cluster_without_a_proxy_are_refused(cluster, tmp_path):
     for fault in (cluster.cut_clients, cluster.lose_responses, cluster.slow_clients):
         with pytest.raises(ValueError, match="n9"):
