@@ -231,8 +231,8 @@ async def suggest(
 ) -> None:
     """Append "did you mean ...?" to an UnknownTopic error, if a similar topic name is found in time."""
     name = error.metadata.get("topic")
-    if name is None:
-        return  # it was deleted while it was used
+    if name is None or isinstance(error, errors.TopicReplaced):
+        return  # the name is right: the topic was deleted while it was used
     try:
         async with asyncio.timeout(deadline.within(WAIT_S)):
             names = await list_names()

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from types import TracebackType
 from typing import Any, Final, Generic, Literal, Protocol, TypeAlias
+from weakref import WeakSet
 
 from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.errors import WrongType
@@ -109,7 +110,7 @@ class AsyncTable(Surface, Generic[K, V]):
         self._store = store
         self._serdes = serdes
         self._follower = TableFollower(self._connection, self._topic, store)
-        self._watchers: set[AsyncConsumer[K, V]] = set()  # the consumers of changes()
+        self._watchers: WeakSet[AsyncConsumer[K, V]] = WeakSet()  # the consumers of changes()
         self._is_closed = False
 
     def __repr__(self) -> str:
@@ -207,7 +208,9 @@ class AsyncTable(Surface, Generic[K, V]):
             positions = positions or dict(self._follower.positions)  # it was not loaded before
             while not self._is_closed:  # once more whenever the topic has got partitions
                 positions = dict.fromkeys(self._follower.positions, 0) | positions
-                async with self._watching(positions) as consumer:
+                async with self._new_watcher(sorted(positions)) as consumer:
+                    for partition, offset in positions.items():
+                        await consumer.seek(self._topic, partition, offset)
                     while len(self._follower.positions) <= len(positions):
                         for change in await next_changes(consumer):
                             record = change if isinstance(change, Record) else change.record
@@ -219,23 +222,16 @@ class AsyncTable(Surface, Generic[K, V]):
             if not (was_open and self._is_closed):
                 raise
 
-    @asynccontextmanager
-    async def _watching(self, positions: dict[int, int]) -> AsyncIterator[AsyncConsumer[K, V]]:
-        """Open a consumer at these positions. Closing the table closes it."""
+    def _new_watcher(self, partitions: list[int]) -> AsyncConsumer[K, V]:
+        """Create a consumer that is closed with the table."""
         options = ConsumerOptions(
-            partitions=sorted(positions),
+            partitions=partitions,
             key_deserializer=self._serdes.key_deserializer,
             value_deserializer=self._serdes.value_deserializer,
         )
         consumer: AsyncConsumer[K, V] = AsyncConsumer(self._connection, (self._topic,), options)
         self._watchers.add(consumer)
-        try:
-            async with consumer:
-                for partition, offset in positions.items():
-                    await consumer.seek(self._topic, partition, offset)
-                yield consumer
-        finally:
-            self._watchers.discard(consumer)
+        return consumer
 
     # Writing.
 

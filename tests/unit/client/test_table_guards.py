@@ -236,3 +236,19 @@ async def test_a_write_does_not_wait_for_offsets_that_the_recreated_topic_lacks(
         await until(lambda: table._follower._moved._waiters)
         await recreate(log, b"k")
         await until(waiting.done, units=10)
+
+
+def test_an_unfinished_iteration_of_changes_ends_quietly_with_its_loop(tmp_path):
+    async def main():
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: problems.append(context))
+        async with quorumlog.open_async(tmp_path) as log:
+            await log.create_topic("t")
+            async with log.table("t") as table:
+                changes = table.changes()
+                await log.append("t", b"value", key=b"k")
+                await anext(changes)
+        return changes  # the loop's shutdown closes it
+
+    problems = []
+    asyncio.run(main())
+    assert problems == []
