@@ -98,7 +98,7 @@ def _processes(directories: pytest.TempPathFactory, *, proxied: bool) -> Iterato
     _require("server")
     from quorumlog.testing.cluster import LocalCluster
 
-    # Containers serve records over HTTP, and a test of that protocol's faults should run on both.
+    # As in compose.proxied.yaml: the faults apply to HTTP, too.
     settings = {"http.records": "true"} if proxied else None
     with LocalCluster(directories.mktemp("quorumlog-cluster"), settings=settings, proxied=proxied) as cluster:
         yield cluster

@@ -30,8 +30,7 @@ def directory(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def containers(image, directory):
-    options = {"overrides": [directory / "app.yaml"], "variables": {"QUORUMLOG_HTTP__RECORDS": "true"}}
-    with ComposeCluster(image=image, proxied=True, **options) as cluster:
+    with ComposeCluster(image=image, proxied=True, overrides=[directory / "app.yaml"]) as cluster:
         yield cluster
 
 
