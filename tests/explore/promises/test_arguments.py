@@ -62,6 +62,8 @@ USUAL: dict[str, Any] = {
     "from_node": None,
     "after": None,
     "force": False,
+    "dry_run": False,
+    "topic_id": None,
     "strict": False,
     "places": None,
     "times": {PLACE: 0},

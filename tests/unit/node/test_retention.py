@@ -226,7 +226,7 @@ async def test_a_client_begins_where_the_log_does_unless_it_asked_for_an_offset(
     async def before(
         _: Locator, topic: str, wanted: list[tuple[int, StartAt]], *others: object
     ) -> tuple[list[int], Token]:
-        return [where.resolve([0, 25][: len(where.queries(0))]) for _, where in wanted], NO_TOKEN
+        return [where.offset or 0 for _, where in wanted], NO_TOKEN  # the log began at 0 and had 25 records
 
     monkeypatch.setattr(Locator, "_look_up", before)
     async with AsyncClient([node.address]) as client:
