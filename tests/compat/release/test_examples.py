@@ -14,7 +14,9 @@ from tests.compat.previous.build import CHECKOUT, Build, patched_build, released
 
 pytestmark = pytest.mark.slow
 
-DASK = "dask_count.py"  # its own test is in a system suite, whose fixtures are not available here
+DASK = "dask_count.py"
+# Their own tests are in system suites, whose fixtures are not available here.
+IN_SYSTEM_SUITES = {DASK, "postgres_relay.py"}
 
 
 def example_tests(release: Build) -> Path:
@@ -42,7 +44,7 @@ def run_examples(release: Build, package: Build, directory: Path, *options: str)
 @pytest.mark.parametrize("commit", COMMITS)
 def test_the_examples_of_a_release_run(commit: str, tmp_path: Path) -> None:
     release = released_build(commit)
-    assert untested_examples(release) <= {DASK}
+    assert untested_examples(release) <= IN_SYSTEM_SUITES
     assert re.search(
         r"^\d+ passed(, \d+ warnings?)? in ", run_examples(release, CHECKOUT, tmp_path), re.MULTILINE
     )
@@ -50,7 +52,7 @@ def test_the_examples_of_a_release_run(commit: str, tmp_path: Path) -> None:
 
 def test_the_next_release_has_example_tests() -> None:
     assert example_tests(CHECKOUT) == CHECKOUT.source / "tests" / "cluster" / "examples"
-    assert untested_examples(CHECKOUT) == {DASK}
+    assert untested_examples(CHECKOUT) == IN_SYSTEM_SUITES
 
 
 @pytest.mark.long
