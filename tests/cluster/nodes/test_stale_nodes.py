@@ -175,7 +175,7 @@ def test_a_resolved_transaction_joins_the_session(cluster, topic):
     for node_id in cluster.node_ids:
         cluster.repair_disk(node_id)
     assert tx.outcome()
-    assert [(each.topic, each.offset) for each in tx.result.records] == [(topic, -1)]
+    assert [(each.topic, each.offset) for each in tx.result.records] == [(topic, 2)]
     assert not first.result.token.covers(client.session_token)
     assert values(client, topic, from_node=leader)[-1] == b"late"
 
