@@ -9,9 +9,7 @@ DELAYED = "Produce", "AddPartitionsToTxn", "AddOffsetsToTxn", "EndTxn", "TxnOffs
 
 @pytest.mark.slow
 def test_transactions_survive_delayed_requests_fencing_and_lost_leaders() -> None:
-    outcomes = [run(seed, 3, 15.0, "transactions") for seed in (0, 1, 2, 5)]
-    assert [each.violation for each in outcomes] == [None] * 4
-    assert outcomes[0].digest == run(0, 3, 15.0, "transactions", traced=True).digest
+    """Any change in a client's calls changes what a seed reaches, so seeds are run until all cases occur."""
     expected = [
         "committed",
         "aborted",
@@ -21,6 +19,13 @@ def test_transactions_survive_delayed_requests_fencing_and_lost_leaders() -> Non
         "group-left",
         *(f"delayed-{api}" for api in DELAYED),
     ]
-    assert {"lose-leader-at-end-txn", *(f"kafka-{each}" for each in expected)} <= {
-        kind for each in outcomes for kind in each.faults
-    }
+    missing = {"lose-leader-at-end-txn", *(f"kafka-{each}" for each in expected)}
+    for seed in range(20):
+        outcome = run(seed, 3, 15.0, "transactions")
+        assert outcome.violation is None
+        if seed == 0:
+            assert outcome.digest == run(seed, 3, 15.0, "transactions", traced=True).digest
+        missing.difference_update(outcome.faults)
+        if not missing:
+            break
+    assert not missing
