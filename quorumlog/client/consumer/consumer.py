@@ -274,7 +274,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
 
     async def __anext__(self) -> Record[K, V]:
         try:
-            if self._membership is not None:
+            if self._membership is not None and self._membership.needs_turn():
                 await self._membership.turn()  # first: a rebalance may replace the records meanwhile
             while not self._core.handover.records:
                 if not await self._taken(partial(self._core.hand_over, _AT_ONCE, _AT_ONCE_BYTES)):

@@ -163,10 +163,15 @@ class Membership(Generic[H]):
             self.holdings.stop()
             self._begin(self.holdings.lose())
 
+    def needs_turn(self) -> bool:
+        """Record a poll, and return whether turn() would yield. Per record, this is cheaper than an await."""
+        self._asked_s = now_s = time.monotonic()
+        return now_s > self._turned_s + _TURN_S
+
     async def turn(self) -> None:
         """Yield to the event loop, so that heartbeats are sent even if the application never awaits."""
-        self._asked_s = now_s = time.monotonic()
-        if now_s > self._turned_s + _TURN_S:
+        if self.needs_turn():
+            now_s = self._asked_s
             until_s = now_s + min((now_s - self._turned_s) * _TURN_SHARE, _TURN_S_MAX)
             await asyncio.sleep(0)
             while self._stream.alive_s + self._stream.heartbeat_s < time.monotonic() < until_s:  # noqa: ASYNC110
