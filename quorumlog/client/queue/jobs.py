@@ -96,9 +96,8 @@ class QueueJobs:
         self._held: dict[_Key, _Held] = {}
         self._ready: deque[_AnyJob] = deque()
         self._ready_bytes = 0
-        self._freed: deque[int] = (
-            deque()
-        )  # sizes of jobs that left `_ready`; the loop has yet to subtract them
+        # The sizes of jobs that have left `_ready`. The loop has yet to subtract them.
+        self._freed: deque[int] = deque()
         self._acknowledged: deque[_AnyJob] = deque()  # in other threads; the loop has yet to take them
         self._is_collecting = False  # _collect() is scheduled
         self._has_space = asyncio.Event()  # set when the user has freed space in `_ready`
