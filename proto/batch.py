@@ -420,16 +420,31 @@ def decode_checked_batch(
     count = header.count
     unpacked = _unpack(header.codec, bytes(body), max_batch_bytes)
     columns = _parse(unpacked, count)
-    values, keys, deltas, headers = columns.values, columns.keys, columns.timestamp_deltas, columns.headers
+    offset_deltas = _offset_deltas(columns.offset_deltas, header)
+    parts = Parts.read(columns.parts) if header.encoding == ENCODING_MERGED else None
+    first_ms = header.first_timestamp_ms
+    return columns_of(columns, first_ms, columns.timestamp_deltas, offset_deltas, len(unpacked), parts)
+
+
+def columns_of(
+    body: batch_pb2.BatchBody,
+    first_timestamp_ms: int,
+    timestamp_deltas: Sequence[int],
+    offset_deltas: Sequence[int],
+    size: int,
+    parts: Parts | None,
+) -> BatchColumns:
+    """Return the columns of a body that has one value for each record. Raises BadBatch."""
+    values, keys, headers = body.values, body.keys, body.headers
     return BatchColumns(
-        values=_with_nulls(values, columns.null_values, "null_values"),
-        keys=_with_nulls(keys, columns.null_keys, "null_keys") if keys else None,
-        first_timestamp_ms=header.first_timestamp_ms,
-        timestamp_deltas=deltas,
-        offset_deltas=_offset_deltas(columns.offset_deltas, header),
-        headers=_headers(headers, count) if headers else {},
-        size=len(unpacked),
-        parts=Parts.read(columns.parts) if header.encoding == ENCODING_MERGED else None,
+        values=_with_nulls(values, body.null_values, "null_values"),
+        keys=_with_nulls(keys, body.null_keys, "null_keys") if keys else None,
+        first_timestamp_ms=first_timestamp_ms,
+        timestamp_deltas=timestamp_deltas,
+        offset_deltas=offset_deltas,
+        headers=_headers(headers, len(values)) if headers else {},
+        size=size,
+        parts=parts,
     )
 
 

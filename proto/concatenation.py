@@ -6,14 +6,19 @@ and checked on its own: a malformed one must not change the records of its neigh
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from bisect import bisect_right
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate, chain, repeat
 from operator import add, lt, sub
+from typing import Final
 
 from google.protobuf.message import DecodeError
 
 from quorumlog.proto.batch import BadBatch
 from quorumlog.proto.batch_pb2 import BatchBody
+from quorumlog.proto.codec import BadBody, decompress
+
+_BODY_BYTES_MAX: Final = 64 * 1024  # that of a whole merged batch
 
 
 def concatenate(
@@ -23,10 +28,22 @@ def concatenate(
 
     The body's `timestamp_deltas` are left empty. Raises BadBatch unless every body is as a producer makes it.
     """
-    joined, value_counts = _merge(bodies, "values")
-    if value_counts != list(counts) or joined.offset_deltas or joined.HasField("parts"):
+    joined = BatchBody()
+    values, keys, deltas = joined.values, joined.keys, joined.timestamp_deltas
+    value_ends: list[int] = []
+    key_ends: list[int] = []
+    delta_ends: list[int] = []
+    try:
+        for _ in map(joined.MergeFromString, bodies):
+            value_ends.append(len(values))
+            key_ends.append(len(keys))
+            delta_ends.append(len(deltas))
+    except DecodeError as error:
+        raise BadBatch(f"body: not a BatchBody message: {error}") from error
+    ends = {"values": value_ends, "keys": key_ends, "timestamp_deltas": delta_ends}
+    if value_ends != list(accumulate(counts)) or joined.offset_deltas or joined.HasField("parts"):
         raise BadBatch("a body does not match its header")
-    columns = _Columns(bodies, value_counts, joined)
+    columns = _Columns(bodies, counts, ends, joined)
     if joined.keys or joined.null_keys:
         columns.align_keys()
     if joined.null_values:
@@ -36,21 +53,54 @@ def concatenate(
     return joined, columns.take_timestamps(first_timestamps_ms)
 
 
-def _merge(bodies: Sequence[bytes], field: str) -> tuple[BatchBody, list[int]]:
-    """Merge the bodies; also return how many items each one has in `field`. Raises BadBatch."""
+def decompressed(codecs: Sequence[int], bodies: Sequence[bytes], mean_bytes_max: int) -> list[bytes]:
+    """Decompress bodies. Raises BadBody unless they are this small on average, or MissingExtra."""
+    bytes_left = len(bodies) * mean_bytes_max
+    unpacked = []
+    for codec, body in zip(codecs, bodies, strict=True):
+        unpacked.append(decompress(codec, body, _BODY_BYTES_MAX) if codec else body)
+        bytes_left -= len(unpacked[-1])
+        if bytes_left < 0:
+            raise BadBody("the batches are too large to be merged")
+    return unpacked
+
+
+def per_record(items: Sequence[int], counts: Sequence[int]) -> list[int]:
+    """Repeat each batch's item for each of its records."""
+    if counts.count(1) == len(counts):
+        return list(items)
+    repeated: list[int] = []
+    for item, count in zip(items, counts, strict=True):
+        if count == 1:
+            repeated.append(item)
+        else:
+            repeated += [item] * count
+    return repeated
+
+
+def _item_counts(bodies: Sequence[bytes], field: str) -> list[int]:
+    """Return how many items each body has in `field`. The bodies have been parsed before."""
     joined = BatchBody()
     column = getattr(joined, field)
-    try:
-        ends = [len(column) for _ in map(joined.MergeFromString, bodies)]
-    except DecodeError as error:
-        raise BadBatch(f"body: not a BatchBody message: {error}") from error
-    return joined, list(map(sub, ends, chain((0,), ends)))
+    return _differences([len(column) for _ in map(joined.MergeFromString, bodies)])
+
+
+def _differences(ends: Sequence[int]) -> list[int]:
+    return list(map(sub, ends, chain((0,), ends)))
 
 
 class _Columns:
     """Corrects the columns of merged bodies, whose positions still count from the start of each body."""
 
-    def __init__(self, bodies: Sequence[bytes], counts: list[int], joined: BatchBody) -> None:
+    def __init__(
+        self,
+        bodies: Sequence[bytes],
+        counts: Sequence[int],
+        ends: Mapping[str, Sequence[int]],
+        joined: BatchBody,
+    ) -> None:
+        """`ends` has, by field, the length of the joined column after each body."""
+        self._ends = ends
         self._bodies = bodies
         self._counts = counts
         self._joined = joined
@@ -59,6 +109,8 @@ class _Columns:
         """Give the records of bodies without keys a null key."""
         joined = self._joined
         has_key = self._presence("keys")
+        if has_key is None and not joined.null_keys:
+            return
         nulls = self.shifted("null_keys", joined.null_keys[:]) if joined.null_keys else []
         if has_key is not None:
             if not all(map(has_key.__getitem__, nulls)):
@@ -80,19 +132,30 @@ class _Columns:
     def take_timestamps(self, firsts_ms: Sequence[int]) -> Sequence[int]:
         """Remove the timestamp deltas from the body, and return each record's timestamp."""
         joined = self._joined
-        if len(joined.values) > len(firsts_ms):
-            firsts_ms = list(_repeated(firsts_ms, self._counts))
+        timestamps_ms = per_record(firsts_ms, self._counts)
         if not joined.timestamp_deltas:
-            return firsts_ms
-        has_delta, deltas = self._presence("timestamp_deltas"), iter(joined.timestamp_deltas[:])
+            return timestamps_ms
+        deltas, ends, value_ends = (
+            joined.timestamp_deltas[:],
+            self._ends["timestamp_deltas"],
+            self._ends["values"],
+        )
         joined.ClearField("timestamp_deltas")
-        if has_delta is not None:
-            deltas = iter([next(deltas) if each else 0 for each in has_delta])
-        return list(map(add, firsts_ms, deltas))
+        done = 0
+        while done < len(deltas):  # few of the small bodies have any
+            number = bisect_right(ends, done)
+            count, last = self._counts[number], value_ends[number]
+            if ends[number] - done != count:
+                raise BadBatch("timestamp_deltas: this batch field needs one item per record")
+            timestamps_ms[last - count : last] = map(
+                add, repeat(firsts_ms[number]), deltas[done : done + count]
+            )
+            done += count
+        return timestamps_ms
 
     def shifted(self, field: str, positions: Sequence[int]) -> list[int]:
         """Convert positions in their own bodies to positions in the merged one. Raises BadBatch."""
-        _, sizes = _merge(self._bodies, field)
+        sizes = _item_counts(self._bodies, field)
         shifted = list(map(add, positions, _repeated([0, *accumulate(self._counts)], sizes)))
         if not all(map(lt, positions, _repeated(self._counts, sizes))) or not all(
             map(lt, shifted, shifted[1:])
@@ -102,9 +165,9 @@ class _Columns:
 
     def _presence(self, field: str) -> list[int] | None:
         """Return for each record whether it has an item in an optional column; None if all have one."""
-        _, sizes = _merge(self._bodies, field)
-        if sizes == self._counts:
+        if self._ends[field] == self._ends["values"]:
             return None
+        sizes = _differences(self._ends[field])
         if any(size not in (0, count) for size, count in zip(sizes, self._counts, strict=True)):
             raise BadBatch(f"{field}: this batch field needs one item per record")
         return list(_repeated(sizes, self._counts))

@@ -30,6 +30,7 @@ from quorumlog.storage.format.offset_index import (
     NO_TIMESTAMP,
     ActiveOffsetIndex,
     BatchRow,
+    PackedRows,
     PartitionKey,
     Span,
     body_bytes_of,
@@ -39,6 +40,7 @@ from quorumlog.storage.mapped_index import MappedIndex
 
 OPEN_OFFSET_INDEXES = 64  # maps that are kept, for consumers that lag
 _READS_MAX = 16  # a selection ends after this many disk reads: about 8 cold offset indexes
+_ANY_BYTES = 1 << 40
 
 
 class OffsetIndexSource(Protocol):
@@ -174,6 +176,21 @@ class OffsetIndexSet:
         """
         located = self._stored_rows((topic_id, partition), offset, max_bytes, max_rows, end_offset)
         return [(place, rewound(self.rewinds, row)) for place, row in located] if self.rewinds else located
+
+    def segment_rows(self, key: PartitionKey, offset: int, max_rows: int) -> tuple[int, PackedRows] | None:
+        """Return the base of the segment that has `offset`, and its contiguous batches from there on.
+
+        Returns None if no segment has it, or if it is read from the archive. Raises Corrupt.
+        """
+        if self.is_archived(*key, offset) or (offset_index := self._segment_at(key, offset)) is None:
+            return None
+        if not (rows := offset_index.rows(*key, offset, _ANY_BYTES, max_rows)):
+            return None
+        if self.rewinds:
+            rows = [rewound(self.rewinds, row) for row in rows]
+        packed = PackedRows.of(rows)
+        is_contiguous = packed.next_offset - packed.base_offset == sum(packed.column("span"))
+        return (offset_index.base, packed) if is_contiguous else None
 
     def _stored_rows(
         self, key: PartitionKey, offset: int, max_bytes: int, max_rows: int, end_offset: int | None

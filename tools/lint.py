@@ -43,12 +43,13 @@ _CONVERTERS: Final = frozenset(
         *("ParsedBatch", "decode_batch", "decode_checked_batch", "decode_unless_malformed", "records.decode"),
         *("encode_batch", "encode_columns", "encode_values", "encode_record", "columns_body", "body_of"),
         *("check_records", "with_timestamp", "with_records", "filter_batch", "filter_records", "decompress"),
-        *("as_columnar", "as_produced", "AppendTimes", "concatenate", "read_merged"),
+        *("as_columnar", "as_produced", "AppendTimes", "concatenate", "merge_bodies", "merge_verified"),
     )
 )
 _BUDGET: Final = re.compile(r"permit\.(spend|run)|permit: Permit|\.allowance\b")
 UNBUDGETED: Final = {
     "node/reading/batch_loader.py:merged": "merging small batches costs less than sending each",
+    "node/reading/batch_loader.py:merged_window": "likewise",
     "node/reading/batch_loader.py:_redact": "only a batch with a redacted record, until it is rewritten",
     "node/reading/batch_loader.py:_trim": "only the first batch of a partition's backup",
     "node/security/audit_topic.py:_write_batch": "the node's own events, one small batch at a time",
@@ -144,7 +145,7 @@ def private_read_rules(name: str, source: str) -> Iterator[str]:
     """Yield a message for each place in a file of the node that waits for appends or uses the read quota."""
     for node in ast.walk(ast.parse(source)):
         match node:
-            case ast.Attribute(attr="wait" | "watch") if name != TOPIC_READ:
+            case ast.Attribute(attr="wait" | "watch" | "subscribe") if name != TOPIC_READ:
                 if ast.unparse(node.value).endswith("tails"):
                     yield f"{name}:{node.lineno}: waits at a partition's end: use {TOPIC_READ}"
             case ast.alias(name="READING") | ast.Attribute(attr="READING") if name != READ_QUOTA:

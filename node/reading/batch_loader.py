@@ -13,15 +13,16 @@ from functools import partial
 from typing import TypeAlias
 
 from quorumlog.node.base.encryption import Encryption
-from quorumlog.node.reading.coalescing import read_merged, small_runs
+from quorumlog.node.reading.coalescing import merge_bodies, merge_verified, read_bodies, small_runs
 from quorumlog.proto.batch import ENCODING_MERGED, BatchError, decode_checked_batch
+from quorumlog.proto.checksum import crc32c_of_bytes
 from quorumlog.storage.archive.filtering import filter_batch, within, without
 from quorumlog.storage.catalogue.batch_file import BatchFile, check_body, runs
 from quorumlog.storage.catalogue.located import Excerpt, Located, LocatedRows
 from quorumlog.storage.errors import Corrupt, KeyMissing
 from quorumlog.storage.format import ROW_ENCRYPTED
 from quorumlog.storage.format.keyring import stored_key_id
-from quorumlog.storage.format.offset_index import BatchRow
+from quorumlog.storage.format.offset_index import BatchRow, PackedRows
 from quorumlog.storage.log import Log
 from quorumlog.storage.segment import file_name
 
@@ -93,8 +94,30 @@ class BatchLoader:
                 is_redacted = bisect_left(hidden, first) < bisect_left(hidden, end)
                 merged = []
                 if is_small and not (is_trimmed or is_redacted or isinstance(holder, Excerpt)):
-                    merged = read_merged(run, partial(read, holder), keyring, max_records)
+                    merged = merge_bodies(run, read_bodies(run, partial(read, holder)), keyring, max_records)
                 batches += merged or self.batches([(holder, row) for row in run], hidden, stored_from, read)
+        return batches
+
+    def window(self, base: int, rows: PackedRows, read: Read) -> tuple[PackedRows, list[bytes]]:
+        """Read, verify and decrypt batches of any partitions in the segment `base`. None may be redacted."""
+        bodies = read_bodies(rows, partial(read, base))
+        if list(map(crc32c_of_bytes, bodies)) != rows.column("body_crc"):
+            for row, body in zip(rows, bodies, strict=True):
+                self._check(_name_of(base), row, body)
+        if not rows.packed_column("flags").strip(b"\0"):
+            return rows, bodies
+        plain = list(map(self._encryption.keyring.decrypt, rows, bodies))
+        return PackedRows.of([row for row, _ in plain]), [body for _, body in plain]
+
+    def merged_window(self, rows: PackedRows, bodies: list[bytes], max_records: int) -> Batches:
+        """Return one partition's batches from the result of `window`, with each run of small ones merged."""
+        batches: Batches = []
+        first = 0
+        for run, is_small in small_runs(rows):
+            own = bodies[first : first + len(run)]
+            merged = merge_verified(run, own, max_records) if is_small else []
+            batches += merged or zip(run, own, strict=True)
+            first += len(run)
         return batches
 
     def _excerpt(self, excerpt: Excerpt, row: BatchRow, hidden: Sequence[int], read: Read) -> Batches:

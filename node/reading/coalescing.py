@@ -13,8 +13,7 @@ from typing import Final
 
 from quorumlog.proto.batch import ENCODING_COLUMNS, BadBatch, Parts
 from quorumlog.proto.checksum import crc32c_of_bytes
-from quorumlog.proto.codec import BadBody, decompress
-from quorumlog.proto.concatenation import concatenate
+from quorumlog.proto.concatenation import concatenate, decompressed
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.storage.archive.merging import (
     MERGED_BYTES,
@@ -30,6 +29,8 @@ from quorumlog.storage.format.keyring import Keyring
 from quorumlog.storage.format.offset_index import PackedRows
 
 _RUN_BATCHES_MIN: Final = 4  # merging costs about as much as sending this many batches one by one
+_READ_BYTES: Final = 4 << 20  # bounds the memory for the gaps that a read includes
+_NEAR_BYTES: Final = 256 << 10  # scattered batches are judged in stretches of this size
 
 
 def small_runs(rows: PackedRows) -> Iterator[tuple[PackedRows, bool]]:
@@ -66,17 +67,16 @@ def _is_small(size: int, count: int) -> bool:
     return size <= SMALL_BYTES and count <= SMALL_RECORDS
 
 
-def read_merged(
-    rows: PackedRows, read: Callable[[int, int], bytes], keyring: Keyring | None, max_records: int
+def merge_bodies(
+    rows: PackedRows, bodies: list[bytes], keyring: Keyring | None, max_records: int
 ) -> list[Batch]:
-    """Read and verify a run of small batches, and merge them. Return [] if they cannot be merged.
+    """Verify the stored bodies of a run of small batches, and merge them. Return [] if that is impossible.
 
-    `read` takes a position and a size. Encrypted batches need `keyring`. Raises what those two raise.
+    Encrypted batches need `keyring`. Raises what it raises.
     """
     flags = {*rows.column("flags")}
     if not flags <= ({0} if keyring is None else {0, ROW_ENCRYPTED}):
         return []
-    bodies = _bodies(rows, read)
     if list(map(crc32c_of_bytes, bodies)) != rows.column("body_crc"):
         return []
     if keyring is not None and ROW_ENCRYPTED in flags:
@@ -84,22 +84,17 @@ def read_merged(
         if any(crc32c_of_bytes(body) != row.body_crc for row, body in plain):  # the producer's checksum
             return []
         bodies = [body for _, body in plain]
+    return merge_verified(rows, bodies, max_records)
+
+
+def merge_verified(rows: PackedRows, bodies: list[bytes], max_records: int) -> list[Batch]:
+    """Merge the verified, decrypted bodies of a run of small batches. Return [] if that is impossible."""
     try:
         if codec := max(codecs := rows.column("codec")):
-            bodies = list(_decompressed(codecs, bodies))
+            bodies = decompressed(codecs, bodies, SMALL_BYTES)
         return [_merge(rows[each], bodies[each], codec) for each in _within_limits(rows, bodies, max_records)]
     except (ValueError, MissingExtra):  # a malformed body, or a number beyond the range of its field
         return []
-
-
-def _decompressed(codecs: Sequence[int], bodies: Sequence[bytes]) -> Iterator[bytes]:
-    """Decompress bodies. Raises BadBody unless they are small on average, and each fits a merged batch."""
-    bytes_left = len(bodies) * SMALL_BYTES
-    for codec, body in zip(codecs, bodies, strict=True):
-        unpacked = decompress(codec, body, MERGED_BYTES) if codec else body
-        if (bytes_left := bytes_left - len(unpacked)) < 0:
-            raise BadBody("the batches are too large to be merged")
-        yield unpacked
 
 
 def _within_limits(rows: PackedRows, bodies: Sequence[bytes], max_records: int) -> Iterator[slice]:
@@ -116,12 +111,31 @@ def _within_limits(rows: PackedRows, bodies: Sequence[bytes], max_records: int) 
         first = last
 
 
-def _bodies(rows: PackedRows, read: Callable[[int, int], bytes]) -> list[bytes]:
+def read_bodies(rows: PackedRows, read: Callable[[int, int], bytes]) -> list[bytes]:
+    """Return the unverified bodies of batches of one file, which may be in any order.
+
+    Batches that lie close together share a read. `read` takes a position and a size.
+    """
     positions, sizes = rows.column("position"), rows.column("body_size")
-    start, end = positions[0], positions[-1] + sizes[-1]
-    if not 0 < end - start <= len(rows) * GAP_BYTES:
-        return list(map(read, positions, sizes))
-    data = read(start, end - start)
+    if (bodies := _read_at_once(positions, sizes, read)) is not None:
+        return bodies
+    size_at = dict(zip(positions, sizes, strict=True))
+    ascending, bodies = sorted(size_at), []
+    while len(bodies) < len(ascending):
+        near = ascending[len(bodies) : bisect_right(ascending, ascending[len(bodies)] + _NEAR_BYTES)]
+        sizes = [size_at[each] for each in near]
+        bodies += _read_at_once(near, sizes, read) or map(read, near, sizes)
+    return list(map(dict(zip(ascending, bodies, strict=True)).__getitem__, positions))
+
+
+def _read_at_once(
+    positions: list[int], sizes: list[int], read: Callable[[int, int], bytes]
+) -> list[bytes] | None:
+    """Return the bodies from one read, or None if the gaps between them would cost more than they save."""
+    start, last = min(positions), max(positions)
+    if last - start > min(len(positions) * GAP_BYTES, _READ_BYTES):
+        return None
+    data = read(start, last + sizes[positions.index(last)] - start)
     return [
         data[(at := position - start) : at + size] for position, size in zip(positions, sizes, strict=True)
     ]

@@ -7,10 +7,11 @@ by hand, because protobuf would copy each batch twice more.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Executor
+from contextlib import suppress
 from functools import partial
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from quorumlog.node.base.conversion_budget import ConversionBudget
 from quorumlog.node.base.decoding import usual_us
@@ -29,21 +30,32 @@ from quorumlog.proto import service_pb2
 from quorumlog.proto.encode import varint
 from quorumlog.proto.token import NO_TOKEN
 from quorumlog.storage.archive.merging import MERGED_RECORDS
-from quorumlog.storage.errors import OutOfLog
+from quorumlog.storage.catalogue.located import LocatedRows
+from quorumlog.storage.errors import OutOfLog, StorageError
 from quorumlog.storage.format import ROW_ENCRYPTED
 from quorumlog.storage.format.keyring import stored_key_id
-from quorumlog.storage.format.offset_index import FEW_ROWS, BatchRow
+from quorumlog.storage.format.offset_index import FEW_ROWS, BatchRow, PackedRows, body_bytes_of
 from quorumlog.storage.log import Log
 
 # Reading this much from the page cache is faster than a thread switch.
 _INLINE_BYTES = 128 * 1024
 _RECENT_BYTES = 64 * 1024  # this much of the active segment is assumed to be cached, without checking
 INLINE_BATCHES = 16
+# A batch of a window costs about 2 us, and not 8, because it never becomes an object.
+INLINE_WINDOW_BATCHES = 256
+_INLINE_WINDOW_BYTES = 256 * 1024
 
 _BATCHES_TAG = b"\x0a"  # FetchResponse.batches, length-delimited
 _BODY_TAG = b"\x22"  # FetchedBatch.body, length-delimited; its last field
 
 _T = TypeVar("_T")
+
+
+class _Part(NamedTuple):
+    """One partition's batches in a window."""
+
+    rows: PackedRows
+    is_merged: bool
 
 
 class Encoder:
@@ -123,6 +135,44 @@ class Encoder:
 
         return await self._in_thread(selected, prepare)
 
+    async def batches_together(
+        self, selections: Sequence[Selection], merges: Callable[[Selection], bool]
+    ) -> list[Batches | None]:
+        """Read the plain selections of several partitions as one window for each segment.
+
+        Returns None for each of the others, and for all that share a window with a batch that cannot be read.
+        The caller passes those to `batches`, which raises only for the partition that is concerned.
+        """
+        found: list[Batches | None] = [None] * len(selections)
+        by_segment: dict[int, dict[int, _Part]] = {}
+        for number, selected in enumerate(selections):
+            match LocatedRows.of(selected.located).by_file:
+                case [(int(base), rows)] if not selected.hidden:
+                    is_merged = len(rows) > 1 and self._may_merge(selected) and merges(selected)
+                    by_segment.setdefault(base, {})[number] = _Part(rows, is_merged)
+        for base, parts in by_segment.items():
+            if len(parts) > 1:
+                rows = PackedRows.joined([part.rows for part in parts.values()])
+                with suppress(StorageError):
+                    split = await self.window(base, rows, partial(self._split, list(parts.values())))
+                    for number, batches in zip(parts, split, strict=True):
+                        found[number] = batches
+        return found
+
+    def _split(self, parts: Sequence[_Part], rows: PackedRows, bodies: list[bytes]) -> list[Batches]:
+        split, first = [], 0
+        for part in parts:
+            last = first + len(part.rows)
+            if part.is_merged:
+                split.append(self.loader.merged_window(rows[first:last], bodies[first:last], MERGED_RECORDS))
+            else:
+                split.append(list(zip(rows[first:last], bodies[first:last], strict=True)))
+            first = last
+        return split
+
+    def _may_merge(self, selected: Selection) -> bool:
+        return allows_merging(self._machine, selected.place.topic.name)
+
     def batches_now(self, selected: Selection) -> Batches | None:
         """Return the selected batches, or None unless they are small and in the page cache."""
         if (read := self._inline_read(selected)) is None:
@@ -132,9 +182,34 @@ class Encoder:
         except NotCached:
             return None
 
+    async def window(
+        self, base: int, rows: PackedRows, finish: Callable[[PackedRows, list[bytes]], _T]
+    ) -> _T:
+        """Read plain batches of one segment together, and return what `finish` makes of them.
+
+        `finish` may run in a thread. Raises StorageError, also if the segment was deleted meanwhile.
+        """
+        if (loaded := self.window_now(base, rows)) is not None:
+            return finish(*loaded)
+        return await asyncio.get_running_loop().run_in_executor(
+            self._executor, lambda: finish(*self.loader.window(base, rows, self.loader.read))
+        )
+
+    def window_now(self, base: int, rows: PackedRows) -> tuple[PackedRows, list[bytes]] | None:
+        """Return the decrypted rows and their bodies, or None unless they are few and in the page cache."""
+        if len(rows) > INLINE_WINDOW_BATCHES or (size := body_bytes_of(rows)) > _INLINE_WINDOW_BYTES:
+            return None
+        is_recent = (
+            base == self._machine.active_base and size <= _RECENT_BYTES and len(rows) <= INLINE_BATCHES
+        )
+        try:
+            return self.loader.window(base, rows, self.loader.read if is_recent else self.loader.read_cached)
+        except NotCached:
+            return None
+
     def _batch_reader(self, selected: Selection, merged_records: int) -> ReadBatches:
         is_many = merged_records and len(selected.located) > FEW_ROWS
-        if is_many and allows_merging(self._machine, selected.place.topic.name):
+        if is_many and self._may_merge(selected):
             return partial(self.loader.merged, merged_records)
         return self.loader.batches
 

@@ -39,8 +39,9 @@ from quorumlog.proto.batch import ENCODING_KAFKA, ENCODING_MERGED
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.catalogue.located import Located, LocatedRows
 from quorumlog.storage.disk.loader import CacheMiss
-from quorumlog.storage.errors import ObjectLost
+from quorumlog.storage.errors import ObjectLost, StorageError
 from quorumlog.storage.format.aborted import is_skipped
+from quorumlog.storage.format.offset_index import PackedRows
 from quorumlog.storage.log import Log
 
 _ANY_BYTES = 1 << 40
@@ -61,6 +62,10 @@ class Reader:
         self._loading: dict[Hashable, asyncio.Future[object]] = {}
         self.store = ObjectStore(machine.tiering)
         self.remote = RemoteCache(self.store, log)
+
+    @property
+    def applied_index(self) -> int:
+        return self._machine.applied_index
 
     async def look_up(self, lookup: Callable[[], _T], *, waits: bool = True) -> _T:
         """Run an offset index lookup. On each cache miss, load the missing data from disk and try again.
@@ -214,6 +219,53 @@ class Reader:
         """Return the batches for a fetch at `offset`, or None if finding them needs a disk read."""
         lookup = partial(self._select, place, offset, max_bytes, isolation, min(max_batches, MAX_BATCHES))
         return self.look_up_now(lookup)
+
+    def is_plain(self, place: TopicPartition, offset: int) -> bool:
+        """Return whether a read at `offset` gets the stored batches as they are, because no rule applies.
+
+        Such a partition may be read with `recent_rows` and `plain_rows`, which cost a fraction of `select`.
+        A new rule in `_select` needs a condition here. tests/unit/node/test_fetch_model.py compares the two.
+        """
+        machine, topic = self._machine, place.topic
+        topic_id, number = topic.topic_id, place.number
+        if topic.has_transactions or offset < topic.partitions[number].start_offset:
+            return False
+        if topic_id in machine.redactions.topics and machine.redactions.hidden(topic_id, number):
+            return False
+        if (archived := machine.archives.topics.get(topic_id)) and archived.is_deletion_gone(number, offset):
+            return False
+        if machine.lost_records.gaps and machine.lost_records.next_gap(place.key, offset):
+            return False
+        return machine.topics.with_id(topic_id) is topic
+
+    def recent_rows(self, place: TopicPartition, offset: int, max_rows: int) -> PackedRows | None:
+        """Return a plain partition's batches from `offset` on, if the active segment has it. Else None."""
+        if not self.is_plain(place, offset):
+            return None
+        return self._machine.offset_indexes.active.packed_rows(place.key, offset, max_rows)
+
+    async def plain_rows(
+        self, place: TopicPartition, offset: int, max_rows: int
+    ) -> tuple[int, PackedRows] | None:
+        """Return the segment that has a plain partition's `offset`, and its batches from that offset on.
+
+        Returns None if the read needs `select`, which also reports any error.
+        """
+        if (rows := self.recent_rows(place, offset, max_rows)) is not None:
+            return self._machine.active_base, rows
+        if not self.is_plain(place, offset):
+            return None
+        lookup = partial(self._machine.offset_indexes.segment_rows, place.key, offset, max_rows)
+        try:
+            return await self.look_up(lookup, waits=False)
+        except (StorageError, StillDownloading):
+            return None
+
+    def selection_of(self, place: TopicPartition, offset: int, base: int, rows: PackedRows) -> Selection:
+        """Return the selection that has these plain batches of the segment `base`."""
+        selected = self._selection(place, offset, Isolation.COMMITTED, None, LocatedRows([(base, rows)]), 0)
+        selected.last_index = rows[-1].raft_index
+        return selected
 
     async def select_again(self, selected: Selection) -> None:
         """Update a selection whose file was deleted before it was read. Raises as `select` does."""

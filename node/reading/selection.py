@@ -14,10 +14,13 @@ from quorumlog.storage.catalogue.located import Located
 
 DEFAULT_BYTES = 1024 * 1024  # where gRPC's throughput peaks
 MAX_BYTES = 8 * 1024 * 1024  # the size of the largest batch
+# The size of a stream's first message; each later one may double. A consumer that reads one record and seeks
+# again does not wait for a MiB.
+FIRST_BYTES = 64 * 1024
 # 8 us of Python each: a message of tiny batches holds the interpreter for about 4 ms.
 MAX_BATCHES = 512
 # The approximate overhead of a message, and of each batch in it.
-_ROW_BYTES = 128
+ROW_BYTES = 128
 
 
 class Isolation(Enum):
@@ -94,7 +97,7 @@ class Selection:
     @property
     def size(self) -> int:
         """The approximate size of the fetch response, in bytes."""
-        return self.body_bytes + _ROW_BYTES * len(self.located)
+        return self.body_bytes + ROW_BYTES * len(self.located)
 
     @property
     def next_offset(self) -> int:

@@ -1,18 +1,61 @@
 """Readers that wait at the end of a partition, and are woken when a batch is appended to it.
 
-One Signal per partition that has waiters: an entry wakes only the readers it concerns, so a thousand idle
-consumers cost nothing while another topic is written. A reader of a whole topic waits on one Signal for
-the topic, which also covers the partitions that are added later.
+An entry wakes only the readers it concerns, so a thousand idle consumers cost nothing while another topic is
+written. A reader of one partition or of a whole topic waits on a Signal. A reader of many partitions has a
+Subscription, which tells it which of them have changed, so that it need not look at the others.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable
-from functools import partial
+from weakref import WeakSet
 
 from quorumlog.node.base.signal import Serve, Signal
 from quorumlog.storage.format.offset_index import PartitionKey
+
+
+class Subscription:
+    """The partitions that have changed since a reader last looked. Make it with `Tails.subscribe`."""
+
+    def __init__(self, tails: Tails, notify: Callable[[], None]) -> None:
+        self.changed: dict[PartitionKey, None] = {}  # a set with an order
+        self.is_woken = False  # by `Tails.wake`: the reader must repeat its checks, and reset this
+        self.notify = notify
+        self._tails = tails
+        self._keys: set[PartitionKey] = set()
+
+    def add(self, key: PartitionKey) -> None:
+        self._keys.add(key)
+        self._tails._by_partition.setdefault(key, {})[self] = None
+
+    def add_topic(self, topic_id: int) -> None:
+        """Follow all partitions of a topic, also later ones. That ends when this object is dropped."""
+        self._tails._by_topic.setdefault(topic_id, WeakSet()).add(self)
+
+    def discard(self, key: PartitionKey) -> None:
+        if key in self._keys:
+            self._keys.remove(key)
+            subscribed = self._tails._by_partition
+            del subscribed[key][self]
+            if not subscribed[key]:
+                del subscribed[key]
+
+    def take(self) -> Collection[PartitionKey]:
+        """Return the partitions that have changed since the last call."""
+        changed, self.changed = self.changed, {}
+        return changed
+
+    def close(self) -> None:
+        """End the notifications. A subscription that has had single partitions must be closed."""
+        self.notify = _ignore
+        self._tails._notified.pop(self, None)
+        for key in list(self._keys):
+            self.discard(key)
+
+
+def _ignore() -> None:
+    pass
 
 
 class Tails:
@@ -23,25 +66,44 @@ class Tails:
         self.has_queues = False  # this node delivers jobs, so it waits for appends too
         self._catch_up = catch_up
         self._signals: dict[PartitionKey | int, Signal] = {}  # by partition, or by topic id
-        # The futures returned by `watch`.
-        self._watchers: dict[PartitionKey, dict[asyncio.Future[None], None]] = {}
+        self._by_partition: dict[PartitionKey, dict[Subscription, None]] = {}
+        self._by_topic: dict[int, WeakSet[Subscription]] = {}
+        self._notified: dict[Subscription, None] = {}  # those that have a callback
         self._ended = False
 
     def is_awaited(self) -> bool:
         """Whether a reader waits at the end of any partition."""
-        return self.has_queues or bool(self._signals or self._watchers)
+        return self.has_queues or bool(self._signals or self._notified)
 
-    def applied(self, changed: Iterable[PartitionKey]) -> None:
-        """Wake the readers that wait at one of these partitions: it grew, or its topic was deleted."""
+    def applied(self, changed: Collection[PartitionKey]) -> None:
+        """Wake the readers of these partitions: each grew, or its topic was deleted."""
+        touched: dict[Subscription, None] = {}
+        if self._by_topic:
+            self._note_by_topic(changed, touched)
+        if self._by_partition:
+            for key in changed:
+                for subscription in self._by_partition.get(key, ()):
+                    subscription.changed[key] = touched[subscription] = None
+        if self._signals:
+            awaited: list[PartitionKey | int] = [*changed, *dict.fromkeys([key[0] for key in changed])]
+            for each in awaited:
+                if (signal := self._signals.get(each)) is not None:
+                    signal.fire()
+        for subscription in touched:
+            subscription.notify()
+
+    def _note_by_topic(self, changed: Iterable[PartitionKey], touched: dict[Subscription, None]) -> None:
+        grouped: dict[int, dict[PartitionKey, None]] = {}
         for key in changed:
-            signal = self._signals.get(key)
-            if signal is not None:
-                signal.fire()
-            signal = self._signals.get(key[0])
-            if signal is not None:
-                signal.fire()
-            for watcher in self._watchers.get(key, ()):
-                _end_wait(watcher)
+            if key[0] in self._by_topic:
+                grouped.setdefault(key[0], {})[key] = None
+        for topic_id, keys in grouped.items():
+            for subscription in self._by_topic[topic_id]:
+                subscription.changed.update(keys)
+                if subscription in self._notified:
+                    touched[subscription] = None
+            if not self._by_topic[topic_id]:
+                del self._by_topic[topic_id]
 
     def end(self) -> None:
         """Wake all readers permanently, so that each sees that the node is stopping."""
@@ -52,29 +114,36 @@ class Tails:
         """Wake all readers, so that each checks whether it should keep waiting."""
         for signal in self._signals.values():
             signal.fire()
-        for watchers in self._watchers.values():
-            for watcher in watchers:
-                _end_wait(watcher)
+        for subscription in list(self._notified):
+            subscription.is_woken = True
+            subscription.notify()
 
-    def watch(self, keys: Collection[PartitionKey], timeout_s: float) -> asyncio.Future[None]:
+    def subscribe(self, notify: Callable[[], None] | None = None) -> Subscription:
+        """Return an empty subscription. `notify` is called once after each change, and must not raise.
+
+        Without `notify`, the subscription only collects changes, and the node may apply entries late.
+        """
+        subscription = Subscription(self, notify or _ignore)
+        if notify is not None:
+            self._notified[subscription] = None
+        return subscription
+
+    def watch(self, keys: Iterable[PartitionKey], timeout_s: float) -> asyncio.Future[None]:
         """Return a cancellable future that completes when any of these partitions changes, or on timeout."""
         loop = asyncio.get_running_loop()
         watcher: asyncio.Future[None] = loop.create_future()
         timer = loop.call_later(timeout_s, _end_wait, watcher)
+        subscription = self.subscribe(lambda: _end_wait(watcher))
         for key in keys:
-            self._watchers.setdefault(key, {})[watcher] = None
-        watcher.add_done_callback(partial(self._unwatch, keys, timer))
+            subscription.add(key)
+
+        def unwatch(_: object) -> None:
+            timer.cancel()
+            subscription.close()
+
+        watcher.add_done_callback(unwatch)
         self._catch_up()
         return watcher
-
-    def _unwatch(
-        self, keys: Collection[PartitionKey], timer: asyncio.TimerHandle, watcher: asyncio.Future[None]
-    ) -> None:
-        timer.cancel()
-        for key in keys:
-            del self._watchers[key][watcher]
-            if not self._watchers[key]:
-                del self._watchers[key]
 
     async def wait(
         self, key: PartitionKey | int, timeout_s: float | None = None, serve: Serve | None = None

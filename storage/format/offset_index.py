@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, repeat, starmap
-from struct import calcsize
+from struct import Struct, calcsize
 from typing import Any, NamedTuple, TypeAlias, overload
 
 from quorumlog.proto import batch_pb2
@@ -134,8 +134,17 @@ def _layout(name: str) -> tuple[Any, slice]:
 _LAYOUTS = {name: _layout(name) for name in BatchRow._fields}
 
 
+def _only(*names: str) -> Struct:
+    """Return the format of a row that skips all other fields."""
+    fields = zip(BatchRow._fields, OFFSET_INDEX_ROW.format.removeprefix("<"), strict=False)
+    return Struct("<" + "".join(code if name in names else f"{calcsize(code)}x" for name, code in fields))
+
+
+_EXTENT = _only("base_offset", "span")
+
+
 class PackedRows(Sequence[BatchRow]):
-    """Consecutive rows as they are stored. Reading columns is far cheaper than an object per row."""
+    """Rows as they are stored. Reading columns is far cheaper than an object per row."""
 
     __slots__ = ("_data",)
 
@@ -146,10 +155,36 @@ class PackedRows(Sequence[BatchRow]):
     def of(cls, rows: Sequence[BatchRow]) -> PackedRows:
         return rows if isinstance(rows, PackedRows) else cls(b"".join(starmap(OFFSET_INDEX_ROW.pack, rows)))
 
+    @classmethod
+    def joined(cls, parts: Iterable[PackedRows]) -> PackedRows:
+        return cls(b"".join([each._data for each in parts]))
+
+    def first(self, count: int) -> PackedRows:
+        """Return the first `count` rows. It is several times faster than a slice."""
+        size = count * OFFSET_INDEX_ROW.size
+        return self if size >= len(self._data) else PackedRows(self._data[:size])
+
+    @property
+    def base_offset(self) -> int:
+        """The first offset of the first batch."""
+        base_offset, _ = _EXTENT.unpack_from(self._data)
+        return int(base_offset)
+
+    @property
+    def next_offset(self) -> int:
+        """The offset after the last batch."""
+        base_offset, span = _EXTENT.unpack_from(self._data, len(self._data) - OFFSET_INDEX_ROW.size)
+        return int(base_offset + span)
+
     def column(self, name: str) -> list[int]:
         """Return one field of BatchRow for all rows."""
         code, items = _LAYOUTS[name]
         return memoryview(self._data).cast(code)[items].tolist()
+
+    def packed_column(self, name: str) -> bytes:
+        """Like `column`, but as little-endian numbers of the field's width."""
+        code, items = _LAYOUTS[name]
+        return memoryview(self._data).cast(code)[items].tobytes()
 
     def __len__(self) -> int:
         return len(self._data) // OFFSET_INDEX_ROW.size
@@ -365,6 +400,15 @@ class ActiveOffsetIndex:
         if tables is None or not tables.first_offset <= offset < self._next_offsets[topic_id, partition]:
             return []
         return tables.select(offset, max_bytes, max_rows)
+
+    def packed_rows(self, key: PartitionKey, offset: int, max_rows: int) -> PackedRows | None:
+        """Like `rows` without a size limit, and far cheaper. Return None if the offset is not here."""
+        tables = self._tables.get(key)
+        if tables is None or not tables.first_offset <= offset < self._next_offsets[key]:
+            return None
+        assert tables.numbers is not None, "the offsets of a segment have no gaps"
+        begin = tables.numbers[offset - tables.first_offset] * OFFSET_INDEX_ROW.size
+        return PackedRows(bytes(tables.rows[begin : begin + max_rows * OFFSET_INDEX_ROW.size]))
 
     def row_at_time(self, topic_id: int, partition: int, append_time_ms: int) -> BatchRow | None:
         """Return the first batch appended at that time or later."""
