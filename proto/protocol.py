@@ -59,3 +59,8 @@ DEFAULT_SERVERS: Final = f"localhost:{CLIENT_PORT}"
 # A consumer's partitions take turns, so that a short run sees several. A turn ends after the batch that
 # reaches this count, so nodes merge no more for it.
 TURN_RECORDS: Final = 100
+# A consumer's memory for one partition's share of a response, and for each batch in it, besides the bodies.
+# A fetch stream charges them against its credit. They dominate when records are small.
+FETCHED_PARTITION_BYTES: Final = 1024
+FETCHED_BATCH_BYTES: Final = 256  # in a FetchResponse
+RUN_BATCH_BYTES: Final = 192  # in BatchRuns

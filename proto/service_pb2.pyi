@@ -300,8 +300,142 @@ class FetchedBatch(_message.Message):
     body: bytes
     def __init__(self, base_offset: _Optional[int] = ..., append_time_ms: _Optional[int] = ..., header: _Optional[_Union[_batch_pb2.BatchHeader, _Mapping]] = ..., body: _Optional[bytes] = ...) -> None: ...
 
+class FetchStreamRequest(_message.Message):
+    __slots__ = ("number", "add", "remove", "credit_bytes", "consistency", "after", "require_current", "max_bytes", "encodings", "reserve_bytes", "ends_of")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    ADD_FIELD_NUMBER: _ClassVar[int]
+    REMOVE_FIELD_NUMBER: _ClassVar[int]
+    CREDIT_BYTES_FIELD_NUMBER: _ClassVar[int]
+    CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
+    MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
+    ENCODINGS_FIELD_NUMBER: _ClassVar[int]
+    RESERVE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    ENDS_OF_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    add: _containers.RepeatedCompositeFieldContainer[AddedPartitions]
+    remove: _containers.RepeatedCompositeFieldContainer[RemovedPartitions]
+    credit_bytes: int
+    consistency: Consistency
+    after: _containers.RepeatedScalarFieldContainer[bytes]
+    require_current: bool
+    max_bytes: int
+    encodings: _containers.RepeatedScalarFieldContainer[int]
+    reserve_bytes: int
+    ends_of: str
+    def __init__(self, number: _Optional[int] = ..., add: _Optional[_Iterable[_Union[AddedPartitions, _Mapping]]] = ..., remove: _Optional[_Iterable[_Union[RemovedPartitions, _Mapping]]] = ..., credit_bytes: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ..., max_bytes: _Optional[int] = ..., encodings: _Optional[_Iterable[int]] = ..., reserve_bytes: _Optional[int] = ..., ends_of: _Optional[str] = ...) -> None: ...
+
+class AddedPartitions(_message.Message):
+    __slots__ = ("topic", "topic_id", "partitions", "offsets", "ends")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    ENDS_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    topic_id: int
+    partitions: _containers.RepeatedScalarFieldContainer[int]
+    offsets: _containers.RepeatedScalarFieldContainer[int]
+    ends: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partitions: _Optional[_Iterable[int]] = ..., offsets: _Optional[_Iterable[int]] = ..., ends: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class RemovedPartitions(_message.Message):
+    __slots__ = ("topic", "partitions")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    partitions: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic: _Optional[str] = ..., partitions: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class FetchStreamResponse(_message.Message):
+    __slots__ = ("request_number", "charged_bytes", "token", "throttled_ms", "runs", "fetches", "failures", "ends")
+    REQUEST_NUMBER_FIELD_NUMBER: _ClassVar[int]
+    CHARGED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    THROTTLED_MS_FIELD_NUMBER: _ClassVar[int]
+    RUNS_FIELD_NUMBER: _ClassVar[int]
+    FETCHES_FIELD_NUMBER: _ClassVar[int]
+    FAILURES_FIELD_NUMBER: _ClassVar[int]
+    ENDS_FIELD_NUMBER: _ClassVar[int]
+    request_number: int
+    charged_bytes: int
+    token: bytes
+    throttled_ms: int
+    runs: BatchRuns
+    fetches: _containers.RepeatedCompositeFieldContainer[PartitionFetch]
+    failures: _containers.RepeatedCompositeFieldContainer[PartitionFailure]
+    ends: TopicEnds
+    def __init__(self, request_number: _Optional[int] = ..., charged_bytes: _Optional[int] = ..., token: _Optional[bytes] = ..., throttled_ms: _Optional[int] = ..., runs: _Optional[_Union[BatchRuns, _Mapping]] = ..., fetches: _Optional[_Iterable[_Union[PartitionFetch, _Mapping]]] = ..., failures: _Optional[_Iterable[_Union[PartitionFailure, _Mapping]]] = ..., ends: _Optional[_Union[TopicEnds, _Mapping]] = ...) -> None: ...
+
+class BatchRuns(_message.Message):
+    __slots__ = ("topics", "topic_numbers", "partitions", "batch_counts", "start_offsets", "high_watermarks", "base_offsets", "append_times_ms", "first_timestamps_ms", "counts", "spans", "encodings", "codecs", "body_sizes", "bodies_crc32c", "bodies")
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_NUMBERS_FIELD_NUMBER: _ClassVar[int]
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    BATCH_COUNTS_FIELD_NUMBER: _ClassVar[int]
+    START_OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    HIGH_WATERMARKS_FIELD_NUMBER: _ClassVar[int]
+    BASE_OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    APPEND_TIMES_MS_FIELD_NUMBER: _ClassVar[int]
+    FIRST_TIMESTAMPS_MS_FIELD_NUMBER: _ClassVar[int]
+    COUNTS_FIELD_NUMBER: _ClassVar[int]
+    SPANS_FIELD_NUMBER: _ClassVar[int]
+    ENCODINGS_FIELD_NUMBER: _ClassVar[int]
+    CODECS_FIELD_NUMBER: _ClassVar[int]
+    BODY_SIZES_FIELD_NUMBER: _ClassVar[int]
+    BODIES_CRC32C_FIELD_NUMBER: _ClassVar[int]
+    BODIES_FIELD_NUMBER: _ClassVar[int]
+    topics: _containers.RepeatedScalarFieldContainer[str]
+    topic_numbers: _containers.RepeatedScalarFieldContainer[int]
+    partitions: _containers.RepeatedScalarFieldContainer[int]
+    batch_counts: _containers.RepeatedScalarFieldContainer[int]
+    start_offsets: _containers.RepeatedScalarFieldContainer[int]
+    high_watermarks: _containers.RepeatedScalarFieldContainer[int]
+    base_offsets: _containers.RepeatedScalarFieldContainer[int]
+    append_times_ms: _containers.RepeatedScalarFieldContainer[int]
+    first_timestamps_ms: _containers.RepeatedScalarFieldContainer[int]
+    counts: _containers.RepeatedScalarFieldContainer[int]
+    spans: _containers.RepeatedScalarFieldContainer[int]
+    encodings: bytes
+    codecs: bytes
+    body_sizes: _containers.RepeatedScalarFieldContainer[int]
+    bodies_crc32c: int
+    bodies: bytes
+    def __init__(self, topics: _Optional[_Iterable[str]] = ..., topic_numbers: _Optional[_Iterable[int]] = ..., partitions: _Optional[_Iterable[int]] = ..., batch_counts: _Optional[_Iterable[int]] = ..., start_offsets: _Optional[_Iterable[int]] = ..., high_watermarks: _Optional[_Iterable[int]] = ..., base_offsets: _Optional[_Iterable[int]] = ..., append_times_ms: _Optional[_Iterable[int]] = ..., first_timestamps_ms: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ..., spans: _Optional[_Iterable[int]] = ..., encodings: _Optional[bytes] = ..., codecs: _Optional[bytes] = ..., body_sizes: _Optional[_Iterable[int]] = ..., bodies_crc32c: _Optional[int] = ..., bodies: _Optional[bytes] = ...) -> None: ...
+
+class PartitionFetch(_message.Message):
+    __slots__ = ("topic", "partition", "response")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    RESPONSE_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    partition: int
+    response: FetchResponse
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., response: _Optional[_Union[FetchResponse, _Mapping]] = ...) -> None: ...
+
+class PartitionFailure(_message.Message):
+    __slots__ = ("topic", "partitions", "failure")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    partitions: _containers.RepeatedScalarFieldContainer[int]
+    failure: Failure
+    def __init__(self, topic: _Optional[str] = ..., partitions: _Optional[_Iterable[int]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ...) -> None: ...
+
+class TopicEnds(_message.Message):
+    __slots__ = ("partitions", "offsets", "thinned_at")
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    THINNED_AT_FIELD_NUMBER: _ClassVar[int]
+    partitions: _containers.RepeatedScalarFieldContainer[int]
+    offsets: _containers.RepeatedScalarFieldContainer[int]
+    thinned_at: int
+    def __init__(self, partitions: _Optional[_Iterable[int]] = ..., offsets: _Optional[_Iterable[int]] = ..., thinned_at: _Optional[int] = ...) -> None: ...
+
 class ListOffsetsRequest(_message.Message):
-    __slots__ = ("topic", "queries", "consistency", "min_raft_index", "topic_id", "after", "require_current")
+    __slots__ = ("topic", "queries", "consistency", "min_raft_index", "topic_id", "after", "require_current", "bounds_of")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     QUERIES_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
@@ -309,6 +443,7 @@ class ListOffsetsRequest(_message.Message):
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
+    BOUNDS_OF_FIELD_NUMBER: _ClassVar[int]
     topic: str
     queries: _containers.RepeatedCompositeFieldContainer[OffsetQuery]
     consistency: Consistency
@@ -316,7 +451,8 @@ class ListOffsetsRequest(_message.Message):
     topic_id: int
     after: _containers.RepeatedScalarFieldContainer[bytes]
     require_current: bool
-    def __init__(self, topic: _Optional[str] = ..., queries: _Optional[_Iterable[_Union[OffsetQuery, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., min_raft_index: _Optional[int] = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
+    bounds_of: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, topic: _Optional[str] = ..., queries: _Optional[_Iterable[_Union[OffsetQuery, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., min_raft_index: _Optional[int] = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ..., bounds_of: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class OffsetQuery(_message.Message):
     __slots__ = ("partition", "earliest", "latest", "append_time_ms", "last_records", "before")
@@ -335,16 +471,30 @@ class OffsetQuery(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., earliest: bool = ..., latest: bool = ..., append_time_ms: _Optional[int] = ..., last_records: _Optional[int] = ..., before: _Optional[int] = ...) -> None: ...
 
 class ListOffsetsResponse(_message.Message):
-    __slots__ = ("answers", "applied_index", "token", "partitions")
+    __slots__ = ("answers", "applied_index", "token", "partitions", "bounds")
     ANSWERS_FIELD_NUMBER: _ClassVar[int]
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    BOUNDS_FIELD_NUMBER: _ClassVar[int]
     answers: _containers.RepeatedCompositeFieldContainer[OffsetAnswer]
     applied_index: int
     token: bytes
     partitions: int
-    def __init__(self, answers: _Optional[_Iterable[_Union[OffsetAnswer, _Mapping]]] = ..., applied_index: _Optional[int] = ..., token: _Optional[bytes] = ..., partitions: _Optional[int] = ...) -> None: ...
+    bounds: _containers.RepeatedCompositeFieldContainer[TopicBounds]
+    def __init__(self, answers: _Optional[_Iterable[_Union[OffsetAnswer, _Mapping]]] = ..., applied_index: _Optional[int] = ..., token: _Optional[bytes] = ..., partitions: _Optional[int] = ..., bounds: _Optional[_Iterable[_Union[TopicBounds, _Mapping]]] = ...) -> None: ...
+
+class TopicBounds(_message.Message):
+    __slots__ = ("topic", "topic_id", "start_offsets", "end_offsets")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    START_OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    END_OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    topic_id: int
+    start_offsets: _containers.RepeatedScalarFieldContainer[int]
+    end_offsets: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., start_offsets: _Optional[_Iterable[int]] = ..., end_offsets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class OffsetAnswer(_message.Message):
     __slots__ = ("partition", "offset", "append_time_ms", "uncounted")

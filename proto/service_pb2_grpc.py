@@ -54,6 +54,11 @@ class LogStub(object):
                 request_serializer=quorumlog_dot_proto_dot_service__pb2.ConsumeRequest.SerializeToString,
                 response_deserializer=quorumlog_dot_proto_dot_service__pb2.FetchResponse.FromString,
                 _registered_method=True)
+        self.FetchStream = channel.stream_stream(
+                '/quorumlog.v1.Log/FetchStream',
+                request_serializer=quorumlog_dot_proto_dot_service__pb2.FetchStreamRequest.SerializeToString,
+                response_deserializer=quorumlog_dot_proto_dot_service__pb2.FetchStreamResponse.FromString,
+                _registered_method=True)
         self.ListOffsets = channel.unary_unary(
                 '/quorumlog.v1.Log/ListOffsets',
                 request_serializer=quorumlog_dot_proto_dot_service__pb2.ListOffsetsRequest.SerializeToString,
@@ -102,6 +107,13 @@ class LogServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def FetchStream(self, request_iterator, context):
+        """Streams the batches of many partitions and topics. Requests add and remove partitions, and grant credit.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListOffsets(self, request, context):
         """Looks up the start or end offset of partitions, or the offset for a time.
         """
@@ -145,6 +157,11 @@ def add_LogServicer_to_server(servicer, server):
                     servicer.Consume,
                     request_deserializer=quorumlog_dot_proto_dot_service__pb2.ConsumeRequest.FromString,
                     response_serializer=quorumlog_dot_proto_dot_service__pb2.FetchResponse.SerializeToString,
+            ),
+            'FetchStream': grpc.stream_stream_rpc_method_handler(
+                    servicer.FetchStream,
+                    request_deserializer=quorumlog_dot_proto_dot_service__pb2.FetchStreamRequest.FromString,
+                    response_serializer=quorumlog_dot_proto_dot_service__pb2.FetchStreamResponse.SerializeToString,
             ),
             'ListOffsets': grpc.unary_unary_rpc_method_handler(
                     servicer.ListOffsets,
@@ -270,6 +287,33 @@ class Log(object):
             '/quorumlog.v1.Log/Consume',
             quorumlog_dot_proto_dot_service__pb2.ConsumeRequest.SerializeToString,
             quorumlog_dot_proto_dot_service__pb2.FetchResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FetchStream(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/quorumlog.v1.Log/FetchStream',
+            quorumlog_dot_proto_dot_service__pb2.FetchStreamRequest.SerializeToString,
+            quorumlog_dot_proto_dot_service__pb2.FetchStreamResponse.FromString,
             options,
             channel_credentials,
             insecure,

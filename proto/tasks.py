@@ -55,6 +55,7 @@ class ClientDuty(enum.StrEnum):
 
     PRODUCER_WRITER = enum.auto()
     PRODUCER_READER = enum.auto()
+    FETCH_STREAM = enum.auto()
     PARTITION_READER = enum.auto()
     PARTITION_DISCOVERY = enum.auto()
     GROUP_STREAM = enum.auto()

@@ -1,14 +1,15 @@
 """TopicRead: one caller's read of a topic, with the rules that all ways of reading share.
 
 Log/Fetch, Log/Consume, Records, event streams and the status page's live tail each hold a TopicRead, and only
-choose the form of their responses. A Kafka fetch spans topics and has an outcome for each partition, so it
-has its own loop, and takes its rules from `Reads`. No other code waits for appends: tools/lint.py checks
-that.
+choose the form of their responses. A fetch stream and a Kafka fetch span topics and have an outcome for each
+partition, so they have their own loops, and take their rules from `Reads`. No other code waits for appends:
+tools/lint.py checks that.
 """
 
 from __future__ import annotations
 
 import asyncio
+from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import chain
 from typing import Final
@@ -17,9 +18,11 @@ from quorumlog.node.base.decoding import longest_us
 from quorumlog.node.base.refusal import shutting_down
 from quorumlog.node.base.reserved_topics import queue_id_of
 from quorumlog.node.base.signal import Serve
+from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import COMMITTED_READ, Read, why_no_reads
 from quorumlog.node.reading.selection import MAX_BATCHES, Isolation, OnLost, Selection, TopicPartition
+from quorumlog.node.reading.tails import Subscription
 from quorumlog.node.requests.admission import Admission
 from quorumlog.node.requests.call import Call, Caller
 from quorumlog.node.service.authorization import is_restricted_in, require_job_topics, require_topic
@@ -88,6 +91,33 @@ class Reads:
         """Wait at partitions of several topics. Afterwards, call `why_redirect` and `authorize` again."""
         return self.raft_group.tails.watch(keys, timeout_s)
 
+    def subscribe(self, notify: Callable[[], None]) -> Subscription:
+        """Follow partitions of several topics. Repeat the checks after each change; close it at the end."""
+        return self.raft_group.tails.subscribe(notify)
+
+    def check_running(self) -> None:
+        """Raise Refusal if the node is stopping."""
+        if self.is_stopping:
+            raise shutting_down()
+
+    def check_idle(self) -> None:
+        """Raise NotConfirmed if a stream may be idle only because this node is stale."""
+        readiness = self.raft_group.readiness
+        if readiness.is_stale:
+            raise NotConfirmed(f"this node is stale ({readiness.why_stale}); resume on another node")
+
+    def is_restricted(self, caller: Caller, topic: Topic) -> bool:
+        """Return whether the topic holds delayed jobs, some of which the caller may not read."""
+        return queue_id_of(topic) is not None and is_restricted_in(caller, topic)
+
+    async def release(self, caller: Caller, topic: Topic, jobs: Sequence[FetchedBatch] = ()) -> None:
+        """Raise Refusal unless the caller may have a response. For a restricted topic, pass its batches."""
+        if jobs and self.is_restricted(caller, topic):
+            work_us = sum(longest_us(each.header, each.body) for each in jobs)
+            async with self.raft_group.conversions.reads.permit(work_us) as permit:
+                await require_job_topics(caller, jobs, permit)
+        self.authorize(caller, topic.name)
+
 
 class TopicRead:
     """A position in one partition of a topic, or in all of them.
@@ -116,6 +146,9 @@ class TopicRead:
         self._reader = reads.raft_group.reader
         self._consistency = consistency
         self._ends: dict[int, int] | None = None
+        # Of a whole topic: it includes every partition with offsets to read, so no other is looked at.
+        self._candidates: set[int] = set()
+        self._changes: Subscription | None = None
 
     # The position.
 
@@ -123,11 +156,15 @@ class TopicRead:
         """Read all partitions, from these offsets. Any further partition is read from offset 0."""
         self.partition = None
         self.offsets = dict(enumerate(offsets))
+        self._candidates = set(self.offsets)
+        self._changes = self._raft_group.tails.subscribe()
+        self._changes.add_topic(self.topic.topic_id)
         self._add_new_partitions()
 
     def fix_end(self) -> None:
         """Leave out all records that become readable from now on."""
         self._ends = {number: self.end_of(number) for number in self.offsets}
+        self._candidates = set(self.offsets)
 
     def skip_deleted_starts(self) -> bool:
         """Move each unbegun partition up to its oldest record, and return whether any has moved.
@@ -155,19 +192,32 @@ class TopicRead:
         """Yield the partitions that have offsets to read, in a circle from `turn`."""
         offsets, numbers = self.offsets, iter(self.offsets)
         if self.partition is None:
-            self._add_new_partitions()
-            numbers = chain(range(self.turn, len(offsets)), range(self.turn))
+            self._note_changes()
+            self._candidates = {each for each in self._candidates if offsets[each] < self.end_of(each)}
+            ascending = sorted(self._candidates)
+            first = bisect_left(ascending, self.turn)
+            numbers = chain(ascending[first:], ascending[:first])
         return (number for number in numbers if offsets[number] < self.end_of(number))
 
     @property
     def is_caught_up(self) -> bool:
         if self.partition is not None:
             return self.offsets[self.partition] >= self.end_of(self.partition)
-        return next(self.unread(), None) is None
+        self._note_changes()
+        if any(self.offsets[each] < self.end_of(each) for each in self._candidates):
+            return False
+        self._candidates.clear()
+        return True
+
+    def _note_changes(self) -> None:
+        assert self._changes is not None, "only a read of a whole topic follows its changes"
+        self._add_new_partitions()
+        self._candidates.update([number for _, number in self._changes.take() if number in self.offsets])
 
     def _add_new_partitions(self) -> None:
         for number in range(len(self.offsets), len(self.topic.partitions)):
             self.offsets[number] = 0
+            self._candidates.add(number)
 
     # The checks.
 
@@ -183,29 +233,22 @@ class TopicRead:
 
     def check_running(self) -> None:
         """Raise Refusal if the node or the listener is stopping. A stream calls this for each response."""
-        if self._reads.is_stopping:
-            raise shutting_down()
+        self._reads.check_running()
         if self.check_listener is not None:
             self.check_listener()
 
     def check_idle(self) -> None:
         """Raise NotConfirmed if a stream may be idle only because this node is stale."""
-        readiness = self._raft_group.readiness
-        if readiness.is_stale:
-            raise NotConfirmed(f"this node is stale ({readiness.why_stale}); resume on another node")
+        self._reads.check_idle()
 
     async def release(self, jobs: Sequence[FetchedBatch] = ()) -> None:
         """Raise Refusal unless the caller may have a response. With `holds_jobs`, pass its batches."""
-        if jobs and self.is_restricted:
-            work_us = sum(longest_us(each.header, each.body) for each in jobs)
-            async with self._raft_group.conversions.reads.permit(work_us) as permit:
-                await require_job_topics(self.call.caller, jobs, permit)
-        self._reads.authorize(self.call.caller, self.topic.name)
+        await self._reads.release(self.call.caller, self.topic, jobs)
 
     @property
     def is_restricted(self) -> bool:
         """Whether the topic holds delayed jobs, some of which the caller may not read."""
-        return self.holds_jobs and is_restricted_in(self.call.caller, self.topic)
+        return self._reads.is_restricted(self.call.caller, self.topic)
 
     # Waiting and selecting.
 
@@ -237,7 +280,7 @@ class TopicRead:
         key = topic_id if self.partition is None else (topic_id, self.partition)
         has_changed = await self._raft_group.tails.wait(key, timeout_s, push)
         if self.partition is None:
-            await self.wait_for_turn()  # before it looks at up to a thousand partitions
+            await self.wait_for_turn()  # its response has a cursor with up to a thousand offsets
         freshness.check_current(self._consistency)
         self._reads.authorize(self.call.caller, self.topic.name)
         return has_changed
