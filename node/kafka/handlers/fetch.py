@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import struct
-from asyncio import FIRST_COMPLETED
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
 
 from quorumlog.node.base.leadership import depends_on_state
 from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.signal import Signal
 from quorumlog.node.base.yield_budget import YieldBudget, yield_now
 from quorumlog.node.kafka import batches
 from quorumlog.node.kafka.call import KafkaCall
@@ -22,11 +22,13 @@ from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import ReadBarrier, by_partition
 from quorumlog.node.machine.leader_epochs import NO_EPOCH
 from quorumlog.node.machine.topics import MAX_PARTITIONS
+from quorumlog.node.reading.batch_loader import Batches
 from quorumlog.node.reading.remote_cache import Download, StillDownloading
 from quorumlog.node.reading.selection import MAX_BYTES, Isolation, Selection, TopicPartition
 from quorumlog.node.service.topic_read import MAX_WAIT_S
 from quorumlog.proto.batch import BatchError
 from quorumlog.raft.base.errors import NotConfirmed
+from quorumlog.storage.format.offset_index import PartitionKey
 
 logger = logging.getLogger(__name__)
 
@@ -55,7 +57,7 @@ class _Bounds(NamedTuple):
 _NO_BOUNDS: Final = _Bounds(-1, -1, -1)
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _Wanted:
     topic: Fields
     number: int
@@ -193,73 +195,119 @@ def _preferred_replica(call: KafkaCall, rack: str) -> int:
     return call.context.brokers.read_replica(call.view, rack)
 
 
+@dataclass(slots=True)
+class _Filling:
+    """What the partitions of a Fetch response have taken of it so far."""
+
+    max_bytes: int
+    size: int = 0
+    rows: int = 0
+    is_ready: bool = False  # it should be sent, however small it is
+    downloads: set[Download] = field(default_factory=set)
+    downloading: list[_Wanted] = field(default_factory=list)  # the partitions that wait for those
+
+
 async def _wait(call: KafkaCall, wanted: list[_Wanted], request: Fields, wait_s: float) -> int:
-    """Wait for records and select the batches to send. Return the response's size limit."""
-    keys = {each.place.key for each in wanted if each.place is not None}
-    burst = call.context.services.reads.quota(call).burst_bytes or MAX_BYTES
-    while True:
-        bytes_left = max(0, min(request["max_bytes"], MAX_BYTES, burst, call.share()))
-        downloads: set[Download] = set()
-        is_ready = await _select(call, wanted, bytes_left, request["min_bytes"], downloads)
-        if is_ready or not keys or (left_s := _left_s(call, wait_s)) <= 0:
-            return bytes_left
-        if all(each.place is None or _bounds(each.place) == each.bounds for each in wanted):  # _select yields
-            watcher = call.context.services.reads.watch(keys, min(left_s, _POLL_S))
-            try:
-                await (
-                    asyncio.wait([watcher, *downloads], return_when=FIRST_COMPLETED) if downloads else watcher
-                )
-            finally:
-                watcher.cancel()
+    """Wait for records and select the batches to send. Return the response's size limit.
 
-
-async def _select(
-    call: KafkaCall, wanted: list[_Wanted], bytes_left: int, min_bytes: int, downloads: set[Download]
-) -> bool:
-    """Choose each partition's batches for a Fetch response. Return False if the fetch should keep waiting.
-
-    A partition whose remote batches have not arrived stays empty, so that it delays no other partition. What
-    it waits for is added to `downloads`.
+    After the first pass, only the partitions that have changed are selected again.
     """
-    size, rows, is_ready, budget = 0, 0, False, YieldBudget()
+    reads = call.context.services.reads
+    burst = reads.quota(call).burst_bytes or MAX_BYTES
+    filling = _Filling(max(0, min(request["max_bytes"], MAX_BYTES, burst, call.share())))
+    await _select(call, wanted, filling)
+    if filling.is_ready or filling.size >= request["min_bytes"] or not wanted or _left_s(call, wait_s) <= 0:
+        return filling.max_bytes
+    by_key: dict[PartitionKey, list[_Wanted]] = {}  # a request may name a partition twice
+    woken = Signal()
+    subscription = reads.subscribe(woken.fire)
+    try:
+        for each in wanted:
+            if each.place is not None:
+                by_key.setdefault(key := each.place.key, []).append(each)
+                subscription.add(key)
+                if _bounds(each.place) != each.bounds:  # _select yields
+                    subscription.changed[key] = None
+        while not filling.is_ready and filling.size < request["min_bytes"]:
+            if (left_s := _left_s(call, wait_s)) <= 0:
+                break
+            call.context.raft_group.consensus.catch_up()
+            has_changed = bool(subscription.changed or subscription.is_woken)
+            has_changed = has_changed or await _pause(woken, filling.downloads, min(left_s, _POLL_S))
+            changed = [each for key in subscription.take() for each in by_key[key]]
+            if subscription.is_woken or not has_changed:  # the node or a permission may have changed
+                subscription.is_woken, changed = False, wanted
+            changed = list(dict.fromkeys([*changed, *filling.downloading]))
+            filling.downloads, filling.downloading = set(), []
+            await _select(call, changed, filling)
+    finally:
+        subscription.close()
+    return filling.max_bytes
+
+
+async def _pause(woken: Signal, downloads: set[Download], timeout_s: float) -> bool:
+    """Wait for a change or for the end of a download. Return False on timeout."""
+
+    def wake(_: object) -> None:
+        woken.fire()
+
+    for download in downloads:
+        download.add_done_callback(wake)
+    try:
+        return await woken.wait(woken.count, timeout_s)
+    finally:
+        for download in downloads:
+            download.remove_done_callback(wake)
+
+
+async def _select(call: KafkaCall, wanted: list[_Wanted], filling: _Filling) -> None:
+    """Choose these partitions' batches for a Fetch response, in place of any that they had.
+
+    A partition whose remote batches have not arrived stays empty, so that it delays no other partition.
+    """
+    budget = YieldBudget()
     reader, redirect = call.context.raft_group.reader, call.context.services.reads.why_redirect()
     lost_records = call.context.raft_group.machine.lost_records
     on_lost = partial(_report_lost, call)
     authorized = None  # the last topic; the partitions of each follow one another
     for each in wanted:
         await budget.spend(_PARTITION_US)
+        if each.selected is not None:
+            filling.size -= each.selected.size
+            filling.rows -= len(each.selected.located) + 1
         each.selected, each.error = None, each.error or redirect
         if each.error is not None or (place := each.place) is None:
-            is_ready = True
+            filling.is_ready = True
             continue
         try:
             if place.topic is not authorized:  # the permission may have been revoked during the wait
                 call.context.services.reads.authorize(call.caller, place.topic.name)
                 authorized = place.topic
             each.bounds = _bounds(place)
-            if each.offset >= each.limit or rows >= _ROWS_MAX:
+            if each.offset >= each.limit or filling.rows >= _ROWS_MAX:
                 reader.check_offset(place, each.offset)
                 continue
-            most = min(each.max_bytes, bytes_left - size)
+            most = min(each.max_bytes, filling.max_bytes - filling.size)
             selected = await reader.select(
                 place, each.offset, max(0, most), each.isolation, waits=False, on_lost=on_lost
             )
             if batches.hides_markers(call.version) or place.key in lost_records.gaps:
                 selected = await _past_gap(call, each, selected, max(0, most))
         except StillDownloading as missed:
-            downloads.update(missed.downloads)
+            filling.downloads.update(missed.downloads)
+            filling.downloading.append(each)
             continue
         except Exception as error:  # noqa: BLE001 - as above
-            each.error, is_ready = error, True
+            each.error, filling.is_ready = error, True
             continue
-        is_ready = is_ready or selected.next_offset < each.limit or not selected.located
-        if not rows or selected.body_bytes <= most:  # the first batch is sent regardless of its size
+        filling.is_ready |= selected.next_offset < each.limit or not selected.located
+        if not filling.rows or selected.body_bytes <= most:  # the first batch is sent regardless of its size
             each.selected = selected
-            size += selected.size
-            rows += len(selected.located) + 1
+            filling.size += selected.size
+            filling.rows += len(selected.located) + 1
         else:
-            is_ready, rows = True, rows + 1  # this bounds the lookups for a full response
-    return is_ready or size >= min_bytes
+            filling.is_ready = True
+            filling.rows += 1  # this bounds the lookups for a full response
 
 
 def _report_lost(call: KafkaCall, place: TopicPartition, lost: range) -> None:
@@ -301,10 +349,16 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], bytes_left: int) -> None
         return
     raft_group, budget, size = call.context.raft_group, YieldBudget(), 0
     await call.reserve(sum(selected.size for _, selected in chosen))
-    for each, selected in chosen:
+    together: list[Batches | None] = [None]
+    if len(chosen) > 1:
+        together = await raft_group.encoder.batches_together(
+            [selected for _, selected in chosen], lambda each: _framing(call, each).allows_merging(each)
+        )
+    for (each, selected), found in zip(chosen, together, strict=True):
         try:
             framing = _framing(call, selected)
-            found = await raft_group.encoder.batches(selected, merges=framing.allows_merging(selected))
+            if found is None:
+                found = await raft_group.encoder.batches(selected, merges=framing.allows_merging(selected))
             most = min(each.max_bytes, bytes_left - size)
             given = found, each.offset, selected.next_offset, selected.next_offset == each.limit, most
             async with raft_group.conversions.reads.permit(batches.framing_us(found)) as permit:

@@ -12,7 +12,8 @@ from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.node.requests.call import Call, StreamCall, deadline_of, handles, parse
 from quorumlog.node.service.records.cursor import Cursor
 from quorumlog.node.service.records.immediate import select_immediately
-from quorumlog.node.service.records.pager import Draft, Pager, max_records
+from quorumlog.node.service.records.log_order import LogOrder
+from quorumlog.node.service.records.pager import RECORDS_MAX, Draft, Pager, max_records
 from quorumlog.node.service.records.start import is_linearizable, start_read, wants_cursor
 from quorumlog.node.service.topic_read import MAX_WAIT_S, Reads, TopicRead
 from quorumlog.proto.deadline import Deadline
@@ -52,10 +53,13 @@ class RecordConsumeService:
         request = await parse(ConsumeRecordsRequest, raw)
         check_streamable(request)
         read = await start_read(self._reads, request, call)
+        # Small pages cover too little of the log to share a read.
+        is_bulk = read.partition is None and max_records(request) == RECORDS_MAX
+        order = LogOrder(self._raft_group.reader, read) if is_bulk else None
         while True:
             await read.quota.wait()
             # A slow reader holds only the bytes, which the response budget counts.
-            await call.write(await self._next(read, request, 0.0))
+            await call.write(await self._next(read, request, 0.0, order))
             if request.until_end and read.is_caught_up:
                 return
             read.check_running()
@@ -85,13 +89,15 @@ class RecordConsumeService:
         self._describe(read, request, draft.response)
         return await self.pager.finish(read, draft)
 
-    async def _next(self, read: TopicRead, request: ConsumeRecordsRequest, wait_s: float) -> bytes:
+    async def _next(
+        self, read: TopicRead, request: ConsumeRecordsRequest, wait_s: float, order: LogOrder | None = None
+    ) -> bytes:
         """Return the read's next response. If it has caught up, wait up to `wait_s` for records."""
         skipping = deadline_of(read.call, _SKIPPING_S)
         waiting = Deadline.after(wait_s, skipping.clock)
         draft = Draft()
         while await read.wait_for_records(waiting.left_s):
-            draft = await self.pager.next(read, request)
+            draft = await self.pager.next(read, request, order)
             if request.exact and not draft.response.records:
                 raise _no_record(read.place(request.partition), request.offset)
             if draft.response.records or (skipping.is_over and waiting.is_over):

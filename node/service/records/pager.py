@@ -15,6 +15,7 @@ from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import DEFAULT_BYTES, MAX_BATCHES, Selection
 from quorumlog.node.requests.call import deadline_of
+from quorumlog.node.service.records.log_order import LogOrder
 from quorumlog.node.service.records.unpacking import Page, Unpacker
 from quorumlog.node.service.topic_read import TopicRead
 from quorumlog.proto.records_pb2 import ConsumeRecordsRequest, ConsumeRecordsResponse
@@ -50,19 +51,24 @@ class Pager:
         self._shared_key: object = None
         self._shared = Draft()
 
-    async def next(self, read: TopicRead, request: ConsumeRecordsRequest) -> Draft:
-        """Return the records at the read's position, and advance it. This never waits for appends."""
+    async def next(
+        self, read: TopicRead, request: ConsumeRecordsRequest, order: LogOrder | None = None
+    ) -> Draft:
+        """Return the records at the read's position, and advance it. This never waits for appends.
+
+        The partitions take turns, unless a stream passes its `order`.
+        """
         read.skip_deleted_starts()
         while True:
             try:
-                return await self._next(read, request)
+                return await self._next(read, request, order)
             except (Refusal, StorageError):
                 if not read.skip_deleted_starts():  # retention may have passed one while the page was loading
                     raise
 
-    async def _next(self, read: TopicRead, request: ConsumeRecordsRequest) -> Draft:
+    async def _next(self, read: TopicRead, request: ConsumeRecordsRequest, order: LogOrder | None) -> Draft:
         count = max_records(request)
-        chosen = await _select(read, count)
+        chosen = await (_select(read, count) if order is None else order.select(count))
         if request.exact and not any(each.begins_at_offset for each in chosen):
             return Draft()
         parts = [(each.place.key, each.offset, _end(read, each), each.applied_index) for each in chosen]
@@ -85,8 +91,9 @@ class Pager:
         max_bytes = min(_GROWTH * DEFAULT_BYTES, read.call.share())
         page = Page(0, range(0), max_records(request), max_bytes, draft.response, request.with_append_times)
         await read.call.reserve(_size(chosen))
-        for selected in chosen:
-            batches = await self._encoder.batches(selected, merges=True)
+        together = await self._encoder.batches_together(chosen, lambda _: True) if len(chosen) > 1 else [None]
+        for selected, loaded in zip(chosen, together, strict=False):
+            batches = loaded or await self._encoder.batches(selected, merges=True)
             if read.holds_jobs:
                 draft.jobs += [FetchedBatch(header=row.header(), body=body) for row, body in batches]
             end = selected.offset + 1 if request.exact else _end(read, selected)

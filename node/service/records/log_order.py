@@ -1,0 +1,54 @@
+"""LogOrder: selects the pages of a whole-topic stream as a fetch stream does, in windows of the log."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorumlog.node.reading.backlog import Backlog, Limits, Position, Turn
+from quorumlog.node.reading.reader import Reader
+from quorumlog.node.reading.selection import DEFAULT_BYTES, Selection
+from quorumlog.node.service.topic_read import TopicRead
+
+_BATCH_BYTES: Final = 16  # bounds the number of batches; a page is usually full of records before that
+
+
+class LogOrder:
+    """The backlog of one stream. The read's offsets remain its only position, so any page may end early."""
+
+    def __init__(self, reader: Reader, read: TopicRead) -> None:
+        self._reader = reader
+        self._read = read
+        self._backlog = Backlog(reader, waits=True)
+        self._positions: dict[int, Position] = {}
+
+    async def select(self, max_records: int) -> list[Selection]:
+        """Return the batches for a page of up to `max_records`. Raises as Reader.select does."""
+        self._refresh()
+        size = min(2 * DEFAULT_BYTES, self._read.call.share())  # a window fills about half of its limit
+        turn = await self._backlog.next_turn(Limits(size, min(size, DEFAULT_BYTES), _BATCH_BYTES, 0))
+        for error in turn.failed.values():
+            raise error
+        chosen = []
+        for selected in self._selections(turn):
+            if max_records > 0:
+                chosen.append(selected.first_records(max_records))
+                max_records -= chosen[-1].records
+        return chosen
+
+    def _refresh(self) -> None:
+        read, unread = self._read, dict.fromkeys(self._read.unread())
+        for number in self._positions.keys() - unread.keys():
+            self._backlog.discard(self._positions.pop(number))
+        for number in unread:
+            if (position := self._positions.get(number)) is None:
+                position = self._positions[number] = Position(read.place(number), 0)
+            position.offset, position.end = read.offsets[number], read.end_of(number)
+            self._backlog.add(position)
+
+    def _selections(self, turn: Turn) -> list[Selection]:
+        selection_of = self._reader.selection_of
+        runs = [
+            selection_of(each.position.place, each.position.offset, turn.base, each.rows)
+            for each in turn.runs
+        ]
+        return [*turn.alone.values(), *runs]
