@@ -5,17 +5,21 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import Final, Literal, TypeAlias
 
 from quorumlog.client.base import errors
+from quorumlog.client.base.records import Record
+from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.consumer.history import diverged
 from quorumlog.client.consumer.offsets import offsets_of
 from quorumlog.client.consumer.options import Consistency, ConsumerOptions
 from quorumlog.client.consumer.starts import LATEST
+from quorumlog.client.table.cuts import Cuts
 from quorumlog.client.table.store import MemoryStore, Store, TableEntry
 from quorumlog.proto import service_pb2
 from quorumlog.proto.tasks import ClientDuty, Supervised, supervise
@@ -23,7 +27,7 @@ from quorumlog.proto.tasks import ClientDuty, Supervised, supervise
 logger = logging.getLogger("quorumlog.client")
 
 RETRY_S: Final = 1.0  # after no node answered
-_WAIT_MS: Final = 1000  # the delay in noticing the end, if compaction has left no record there
+_WAIT_MS: Final = 1000  # an idle table's delay in noticing that a look is due
 _LOOK_S: Final = 5.0  # between two checks for new partitions and redactions
 _LOADS_SHARE: Final = 10  # after a load, redactions wait ten times its duration for the next
 _POSITIONS_PER_POLL: Final = 16  # read on average while loading; a poll may return a single record
@@ -35,8 +39,11 @@ Found: TypeAlias = tuple[TableEntry[bytes], int]  # and the id of its topic
 class TableFollower:
     """Consumes a topic to keep a table's local store up to date.
 
-    After a gap that compaction left, some keys may be stale until their newer records arrive, so catching up
-    then means reading to the high watermark. If a tombstone may have been missed, the table is reloaded.
+    The store moves from one cut to the next (cuts.py), so it never shows a part of a native transaction.
+    While it is between two cuts, reads wait. If a tombstone may have been missed, the table is reloaded.
+
+    Older nodes report no cuts, so records are applied as they arrive. After a gap that compaction left, some
+    keys may then be stale until their newer records arrive, and catching up means reading to the end.
     """
 
     def __init__(self, connection: Connection, topic: str, store: Store) -> None:
@@ -51,9 +58,12 @@ class TableFollower:
         self._store = store
         self._moved = asyncio.Event()
         self._loaded = False
+        self._is_whole = False  # the store is at a cut, and `positions` are those of that cut
         self._changes = 0  # odd while the store is being changed: see peek()
         self._look_at_s = 0.0
         self._reload_at_s = 0.0  # from then on a redaction makes it load again
+        self._sweep_at_s = 0.0  # with older nodes: when all positions are read next
+        self._polls = 0  # since they were last read
         self._task: Supervised | None = None
         self._failure: BaseException | None = None
 
@@ -63,9 +73,17 @@ class TableFollower:
             self._task = supervise(ClientDuty.TABLE_FOLLOWER, self._run(), self._failed)
             self._task.task.add_done_callback(lambda _: self._moved.set())
         await self._check()
-        if not self._loaded:
-            await self.catch_up("session")
-            self._loaded = True
+        while not (self._loaded and self._is_whole):
+            if self._loaded:
+                await self._next_move()
+            else:
+                await self.catch_up("session")
+                self._loaded = True
+
+    async def _next_move(self) -> None:
+        await self._check()
+        self._moved.clear()
+        await self._moved.wait()
 
     def get(self, key: bytes) -> Found | None:
         """Return a key's entry, or None if it has none."""
@@ -79,7 +97,7 @@ class TableFollower:
         in SQLite, is still loading, is being updated, or has stopped following its topic.
         """
         before, task = self._changes, self._task
-        if before % 2 or not self._loaded or task is None or task.task.done():
+        if before % 2 or not (self._loaded and self._is_whole) or task is None or task.task.done():
             return False
         if not isinstance(self._store, MemoryStore):  # SQLite belongs to the loop's thread
             return False
@@ -114,7 +132,7 @@ class TableFollower:
         The wait ends if the topic is recreated meanwhile, because the new one may never get that far.
         """
         topic_id = self.topic_id
-        while not self.positions or not all(self._has(partition, end) for partition, end in ends.items()):
+        while not self._is_whole or not all(self._has(partition, end) for partition, end in ends.items()):
             await self._check()
             if topic_id and self.topic_id not in (0, topic_id):
                 return
@@ -130,10 +148,8 @@ class TableFollower:
 
     async def _left(self, topic_id: int) -> None:
         while self.topic_id == topic_id:
-            await self._check()
             self._look_at_s = 0.0
-            self._moved.clear()
-            await self._moved.wait()
+            await self._next_move()
 
     def _has(self, partition: int, end: int) -> bool:
         return self.positions.get(partition, 0) >= max(end, self._whole_at.get(partition, 0))
@@ -180,7 +196,7 @@ class TableFollower:
 
     def _begin_again(self) -> None:
         with self._changing():
-            self._loaded = False
+            self._loaded = self._is_whole = False
             self.topic_id, self.positions, self._whole_at = 0, {}, {}
             self._store.clear()
         self._moved.set()
@@ -207,6 +223,8 @@ class TableFollower:
         self._ends = 0, {}
         options = ConsumerOptions(partitions=list(starts), strict=True)
         consumer: AsyncConsumer[bytes, bytes] = AsyncConsumer(self._connection, (self._topic,), options)
+        ends = consumer._reading.follow_ends(self._topic)
+        cuts = Cuts(ends, partial(self._position_in, consumer))
         async with consumer:
             for partition, offset in known.items():
                 await consumer.seek(self._topic, partition, offset)
@@ -214,26 +232,64 @@ class TableFollower:
             self._moved.set()
             began_s = now_s()
             self._look_at_s = began_s + _LOOK_S
-            is_loading, sweep_at_s, polls = True, began_s, 0
+            self._sweep_at_s, self._polls = began_s, 0
+            unloaded = list(topic.partitions)
             while not await self._is_outdated(topic):
-                is_loading = is_loading and not all(
-                    self._has(each.partition, each.high_watermark) for each in topic.partitions
-                )
-                records = await consumer.getmany(_WAIT_MS)
-                with self._changing():
-                    self._store.apply(records)
-                self._read_until_ms |= {each.partition: each.append_time_ms for each in records}
-                counts = Counter(each.partition for each in records)
-                moved: Iterable[int] = counts
-                polls += 1
-                is_due = is_loading and polls * _POSITIONS_PER_POLL >= len(starts)
-                if is_due or not records or now_s() >= sweep_at_s:  # positions also skip deleted records
-                    moved = [partition for _, partition in await consumer.assignment()]
-                    sweep_at_s, polls = now_s() + _WAIT_MS / 1000, 0
-                await self._advance(consumer, moved, counts)
-                self._moved.set()
+                while unloaded and self._has(unloaded[-1].partition, unloaded[-1].high_watermark):
+                    unloaded.pop()
+                is_loading = bool(unloaded)
+                records = await consumer.getmany(0 if ends.is_reported else _WAIT_MS)
+                cuts.add(records)
+                if ends.error is not None:
+                    raise errors.background_failure(f"table {self._topic}", ends.error)
+                if ends.is_reported:
+                    await self._apply_cuts(cuts)
+                else:
+                    await self._apply_at_once(consumer, cuts.take_all(), is_loading=is_loading)
                 if is_loading and records:
                     self._reload_at_s = now_s() + _LOADS_SHARE * (now_s() - began_s)
+                if ends.is_reported and not records:
+                    await consumer._wait_for_change(_WAIT_MS)
+
+    def _position_in(self, consumer: AsyncConsumer[bytes, bytes], partition: int) -> int:
+        if partition not in self.positions:
+            self._look_at_s = 0.0  # the topic has gained partitions
+            return -1
+        return consumer._core.position(TopicPartition(self._topic, partition))
+
+    async def _apply_cuts(self, cuts: Cuts) -> None:
+        while (step := cuts.next_step(is_whole=self._is_whole)) is not None:
+            was_whole = self._is_whole
+            self._apply(step.records, is_whole=step.ends is not None)
+            for partition, end in (step.ends or {}).items():
+                self.positions[partition] = max(end, self.positions[partition])
+            if self._is_whole:
+                self._moved.set()
+                if not was_whole:
+                    await asyncio.sleep(0)  # the waiting reads must run before the store leaves this cut
+
+    def _apply(self, records: Sequence[Record], *, is_whole: bool) -> None:
+        with self._changing():
+            self._is_whole = False  # also if the store fails
+            self._store.apply(records)
+            self._is_whole = is_whole
+        self._read_until_ms |= {each.partition: each.append_time_ms for each in records}
+
+    async def _apply_at_once(
+        self, consumer: AsyncConsumer[bytes, bytes], records: Sequence[Record], *, is_loading: bool
+    ) -> None:
+        """Apply records from older nodes, and advance the positions, which also skip deleted records."""
+        self._apply(records, is_whole=True)
+        now_s = asyncio.get_running_loop().time()
+        counts = Counter(each.partition for each in records)
+        moved: Iterable[int] = counts
+        self._polls += 1
+        is_due = is_loading and self._polls * _POSITIONS_PER_POLL >= len(self.positions)
+        if is_due or not records or now_s >= self._sweep_at_s:
+            moved = list(self.positions)
+            self._sweep_at_s, self._polls = now_s + _WAIT_MS / 1000, 0
+        await self._advance(consumer, moved, counts)
+        self._moved.set()
 
     async def _is_outdated(self, known: service_pb2.TopicDescription) -> bool:
         now_s = asyncio.get_running_loop().time()
