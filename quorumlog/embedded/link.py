@@ -58,6 +58,9 @@ class LocalLink(Link):
     def open_produce(self, target: Target) -> LocalStream:
         return self._open_both_ways(target, Method.PRODUCE_STREAM, service_pb2.ProduceResponse.FromString)
 
+    def open_fetch(self, target: Target) -> LocalStream:
+        return self._open_both_ways(target, Method.FETCH_STREAM, service_pb2.FetchStreamResponse.FromString)
+
     def open_join(self, target: Target) -> LocalStream:
         return self._open_both_ways(target, Method.JOIN_GROUP, service_pb2.GroupMessage.FromString)
 

@@ -119,6 +119,10 @@ class Link(Protocol):
     def open_produce(self, target: Target) -> ProduceStream:
         """Open a produce stream."""
 
+    def open_fetch(self, target: Target) -> ProduceStream:
+        """Open a fetch stream: FetchStreamRequests out, FetchStreamResponses in."""
+        raise errors.Unsupported("this link has no fetch streams")
+
     def open_join(self, target: Target) -> ProduceStream:
         """Open a stream for a member of a consumer group: MemberMessages out, GroupMessages in."""
 

@@ -197,6 +197,13 @@ class Topics:
             del self._partitions[topic]
             self._described_at[topic] = self.described_at(topic).merged(token)
 
+    def found(self, topic: str, topic_id: int, count: int, token: Token) -> None:
+        """Invalidate a cached partition count if a response reports a later topic, or more partitions."""
+        if topic_id > self._ids.get(topic, topic_id):
+            self.replaced(topic, token)
+        elif topic_id == self._ids.get(topic):
+            self.counted(topic, count, token)
+
     def replaced(self, topic: str, created_at: Token) -> None:
         """Invalidate the cached partition count of a topic that was recreated, or has gained partitions."""
         self._described_at[topic] = self.described_at(topic).merged(created_at)

@@ -5,26 +5,23 @@ from __future__ import annotations
 from collections import OrderedDict, deque
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple, TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from quorumlog.client.base.records import RecordBatch
-from quorumlog.client.consumer.cursor import Cursor
+from quorumlog.client.consumer.cursor import Cursor, DecodedBatch
 from quorumlog.client.consumer.reverse_cursor import ReverseCursor
 from quorumlog.proto import service_pb2
 from quorumlog.proto.invariants import checked
+from quorumlog.proto.protocol import FETCHED_BATCH_BYTES, FETCHED_PARTITION_BYTES
 
 AnyCursor: TypeAlias = "Cursor | ReverseCursor"
-
-# Protobuf's memory overhead per response. It dominates when small records are sent one by one.
-_RESPONSE_BYTES: Final = 1024
-_BATCH_BYTES: Final = 256
 
 
 def size_of(response: service_pb2.FetchResponse) -> int:
     """Return the memory that a response takes, in bytes."""
-    size = _RESPONSE_BYTES
+    size = FETCHED_PARTITION_BYTES
     for batch in response.batches[:]:  # copy to a list: iterating over protobuf's container is slow
-        size += _BATCH_BYTES + batch.header.body_size
+        size += FETCHED_BATCH_BYTES + batch.header.body_size
     return size
 
 
@@ -32,7 +29,7 @@ class Fetched(NamedTuple):
     """The batches of one response, which are decoded as the iterator advances."""
 
     cursor: AnyCursor
-    batches: Iterator[RecordBatch]
+    batches: Iterator[RecordBatch | DecodedBatch]
     size: int
 
 
@@ -65,11 +62,16 @@ class Buffer:
         """Whether the buffer is below its size limit, so that more can be fetched."""
         return self.size < self.limit
 
-    def put(self, cursor: AnyCursor, response: service_pb2.FetchResponse) -> None:
-        """Buffer a fetch response for the partition that `cursor` reads."""
-        fetched = Fetched(cursor, cursor.unpack(response), size_of(response))
-        self._queues.setdefault(cursor, deque()).append(fetched)
+    def put(self, fetched: Fetched) -> None:
+        """Buffer a response after the others of its partition."""
+        if (queue := self._queues.get(fetched.cursor)) is None:
+            queue = self._queues[fetched.cursor] = deque()
+        queue.append(fetched)
         self.size += fetched.size
+
+    def has_other_than(self, cursor: AnyCursor) -> bool:
+        """Return whether another partition waits for its turn."""
+        return len(self._queues) > (cursor in self._queues)
 
     def take(self) -> Fetched | None:
         """Remove and return the oldest response of the partition whose turn it is, if any."""

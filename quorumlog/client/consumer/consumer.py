@@ -1,4 +1,4 @@
-"""AsyncConsumer: the public consumer. It runs one reader per partition; ConsumerCore has the logic."""
+"""AsyncConsumer: the public consumer. ConsumerCore has the logic, and reading.py the I/O."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import re
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from functools import partial
 from types import TracebackType
 from typing import Any, Generic, TypeVar
@@ -534,6 +534,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
             raise failure
         if self._core.exhausted:
             self._connection.consumers.discard(self)  # nothing is left to be closed
+            self._reading.release()
             await asyncio.sleep(0)  # or a loop around getmany() could not be cancelled
             return False
         self._changed.clear()
@@ -551,6 +552,12 @@ class AsyncConsumer(Surface, Generic[K, V]):
         except TimeoutError:
             return False
         return True
+
+    async def _wait_for_change(self, timeout_ms: int) -> None:
+        """After a read that found nothing, wait until anything arrives, even if it is no record."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_ms / 1000):
+                await self._changed.wait()
 
     async def _settled(self) -> None:
         """Wait until the partitions and their start offsets are known."""

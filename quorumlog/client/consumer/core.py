@@ -1,8 +1,8 @@
 """The consumer's state machine, without I/O.
 
 The application calls assign(), seek(), pause() and resume(), and gets records from take() or take_batch().
-Each partition has a fetch task (a reader), which reports to arrived() and ended(). effects() tells the I/O
-layer, reading.py, which readers to start and stop.
+effects() tells the I/O layer, reading.py, which partitions to start and stop reading. That reports to
+arrived(), arrived_run() and ended().
 
 - A partition's records are delivered in order and without duplicates, even if its readers fail or restart.
 - A position is the offset of the next record to deliver to the user, not to fetch. Revoking a partition
@@ -15,9 +15,8 @@ from __future__ import annotations
 import sys
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import replace
-from itertools import islice
-from typing import Generic, NamedTuple, TypeAlias, cast
+from itertools import chain
+from typing import Final, Generic, NamedTuple, TypeAlias, cast
 
 from quorumlog.client.base.errors import (
     DeserializationFailed,
@@ -27,22 +26,28 @@ from quorumlog.client.base.errors import (
     UnknownTopic,
     UnreadableBatch,
 )
-from quorumlog.client.base.records import K, Record, RecordBatch, V, original_batch
+from quorumlog.client.base.records import K, Record, RecordBatch, V
 from quorumlog.client.base.topic_partition import TopicPartition
-from quorumlog.client.consumer.buffer import AnyCursor, Buffer, Fetched
+from quorumlog.client.consumer.buffer import AnyCursor, Buffer, Fetched, size_of
 from quorumlog.client.consumer.cursor import Cursor
 from quorumlog.client.consumer.deserializers import Deserializers
 from quorumlog.client.consumer.handover import Handover
+from quorumlog.client.consumer.open_batch import OpenBatch, OpenDecoded
+from quorumlog.client.consumer.run import Run
 from quorumlog.client.consumer.staging import Staging
 from quorumlog.proto import service_pb2
 from quorumlog.proto.invariants import checked
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, TURN_RECORDS
+from quorumlog.proto.token import Token
+
+# A batch of many records gives way to other partitions after this many.
+_LONG_TURN_RECORDS: Final = 2_000
 
 
 class Failures:
     """Fetch errors that are waiting to be raised to the application, oldest first.
 
-    A deleted topic fails all its partitions, but is reported only once.
+    A deleted topic, or a fetch stream that finds no node, fails many partitions, but is reported only once.
     """
 
     def __init__(self) -> None:
@@ -63,17 +68,20 @@ class Failures:
     def take(self) -> tuple[list[TopicPartition], QuorumlogError]:
         """Remove the oldest error, and return it with all the partitions that it applies to."""
         partition, error = self._errors.popleft()
-        if not isinstance(error, UnknownTopic):
-            return [partition], error
-        same = [
-            other for other, why in self._errors if other[0] == partition[0] and isinstance(why, UnknownTopic)
-        ]
-        self._errors = deque(each for each in self._errors if each[0] not in same)
-        return [partition, *same], error
+        same, kept = [partition], deque[tuple[TopicPartition, QuorumlogError]]()
+        for other, why in self._errors:
+            is_deleted_too = isinstance(error, UnknownTopic) and isinstance(why, UnknownTopic)
+            if why is error or (is_deleted_too and other.topic == partition.topic):
+                same.append(other)
+            else:
+                kept.append((other, why))
+        self._errors = kept
+        return same, error
 
     def drop(self, partition: TopicPartition) -> None:
         """Discard a partition's pending fetch errors."""
-        self._errors = deque(each for each in self._errors if each[0] != partition)
+        if self._errors:
+            self._errors = deque(each for each in self._errors if each[0] != partition)
 
 
 class StartReader(NamedTuple):
@@ -95,61 +103,6 @@ class FindTopic(NamedTuple):
 
 
 Effect: TypeAlias = StartReader | StopReader | FindTopic
-
-
-class OpenBatch(Generic[K, V]):
-    """The batch that is being delivered. Its Record objects are created on demand."""
-
-    def __init__(self, batch: RecordBatch, deserializers: Deserializers[K, V] | None) -> None:
-        self.partition = TopicPartition(batch.topic, batch.partition)
-        self._batch = batch
-        self._deserializers = deserializers
-        self._records: Iterator[Record[K, V]] | None = None
-        self.left = len(batch)
-        self.size = batch.columns.size
-
-    @property
-    def next_offset(self) -> int:
-        """The offset of the batch's next undelivered record."""
-        batch = self._batch
-        return batch.base_offset + batch.columns.offset_deltas[batch.last - self.left]
-
-    def take_into(self, taken: list[Record[K, V]], count: int) -> None:
-        """Move up to `count` records to `taken`. If one fails to deserialize, skip it and raise the error."""
-        if self._records is None:
-            records = self.rest().records()
-            if self._deserializers is None:
-                self._records = cast("Iterator[Record[K, V]]", records)  # K and V are bytes
-            else:
-                self._records = self._deserializers.records(records)
-        before = len(taken)
-        try:
-            taken.extend(islice(self._records, count))
-        except DeserializationFailed:
-            self.left -= 1
-            raise
-        finally:
-            self.left -= len(taken) - before
-
-    def take_batch(self, merged: bool) -> RecordBatch:
-        """Remove and return the undelivered records: all if `merged`, else those of one produced batch."""
-        whole = self._batch
-        if merged or whole.columns.parts is None:
-            batch = self.rest()
-        else:
-            batch = original_batch(whole, whole.last - self.left)
-        self.left -= len(batch)
-        self._records = None
-        return batch
-
-    def rest(self, offset: int | None = None) -> RecordBatch:
-        """Return the batch's undelivered records or, if `offset` is given, its records from there on."""
-        taken = len(self._batch) - self.left if offset is None else self._batch.offsets.index(offset)
-        return replace(self._batch, first=self._batch.first + taken) if taken else self._batch
-
-    def holds(self, record: Record[K, V]) -> bool:
-        """Return whether a record belongs to this batch."""
-        return (record.topic, record.partition) == self.partition and record.offset in self._batch.offsets
 
 
 class _Obstacle(NamedTuple):
@@ -184,6 +137,7 @@ class ConsumerCore(Generic[K, V]):
         self._unpacking: Fetched | None = None
         self._turn_records = 0  # that are left of its turn
         self._open: OpenBatch[K, V] | None = None
+        self._suspended: AnyCursor | None = None  # its first response in the buffer is partly delivered
         self._obstacle: _Obstacle | None = None
         self._is_told = False  # the user has seen the obstacle
 
@@ -294,10 +248,15 @@ class ConsumerCore(Generic[K, V]):
     def arrived(self, cursor: AnyCursor, response: service_pb2.FetchResponse) -> None:
         """Buffer a response. Raises DataDamaged or MissingExtra with nothing changed."""
         if self.cursors.get(cursor.topic_partition) is cursor and cursor.arrived(response):
-            self._buffer.put(cursor, response)
+            self._buffer.put(Fetched(cursor, cursor.unpack(response), size_of(response)))
+
+    def arrived_run(self, cursor: Cursor, run: Run, token: Token) -> None:
+        """Buffer a run of the fetch stream, for an assigned cursor. Raises as `arrived` does."""
+        cursor.arrived_run(run, token)
+        self._buffer.put(tuple.__new__(Fetched, (cursor, cursor.unpack_run(run), run.size)))
 
     def ended(self, cursor: AnyCursor, error: QuorumlogError | None) -> None:
-        """Record that a partition's fetch task reached the end offset, or failed with `error`."""
+        """Record that a partition's reading reached the end offset, or failed with `error`."""
         partition = cursor.topic_partition
         if self.cursors.get(partition) is cursor and partition in self._reading:
             self._reading.discard(partition)
@@ -369,6 +328,9 @@ class ConsumerCore(Generic[K, V]):
         bytes_left = min(max_bytes, BATCH_BYTES_MAX)
         while len(taken) < max_records and self._obstacle is None:
             if self._open is not None and self._open.left:
+                if self._open.taken >= _LONG_TURN_RECORDS and self._must_give_way():
+                    self._suspend(self._open)
+                    continue
                 bytes_left -= self._open.size
                 self._take_from(self._open, taken, max_records - len(taken))
             elif (taken and bytes_left <= 0) or not self._open_next():
@@ -433,9 +395,11 @@ class ConsumerCore(Generic[K, V]):
     # Internal.
 
     def _start(self, partition: TopicPartition) -> None:
-        if partition not in self.paused and partition not in self._reading:
+        if partition in self.paused or partition in self._reading:
+            return
+        if not (cursor := self.cursors[partition]).exhausted:
             self._reading.add(partition)
-            self._effects.append(StartReader(self.cursors[partition]))
+            self._effects.append(StartReader(cursor))
 
     def _stop(self, partition: TopicPartition) -> None:
         if partition in self._reading:
@@ -454,6 +418,8 @@ class ConsumerCore(Generic[K, V]):
             self._open = None
         cursor = self.cursors[partition]
         self._buffer.drop(cursor)
+        if self._suspended is cursor:
+            self._suspended = None
         if self._unpacking is not None and self._unpacking.cursor is cursor:
             self._unpacking = None
 
@@ -490,7 +456,10 @@ class ConsumerCore(Generic[K, V]):
             before = cursor.next_offset
             try:
                 for batch in batches:
-                    self._open = OpenBatch(batch, self._deserializers)
+                    if isinstance(batch, RecordBatch):
+                        self._open = OpenBatch(batch, self._deserializers)
+                    else:
+                        self._open = OpenDecoded(batch, self._deserializers)
                     self._turn_records -= self._open.left
                     return True
             except UnreadableBatch as error:
@@ -498,6 +467,30 @@ class ConsumerCore(Generic[K, V]):
                 self._meet(_Obstacle(error, cursor.topic_partition, offset))
                 return True
             self._unpacking = None
+
+    def _must_give_way(self) -> bool:
+        """Return whether the open batch, which has had a long turn, should let another partition go first.
+
+        Only one decoded batch is set aside at a time, because the buffer does not count its memory.
+        """
+        if self._unpacking is None or self._suspended is not None:
+            return False
+        cursor = self._unpacking.cursor
+        return isinstance(cursor, Cursor) and self._buffer.has_other_than(cursor)
+
+    def _suspend(self, batch: OpenBatch[K, V]) -> None:
+        """Return the rest of the open batch to the buffer."""
+        assert self._unpacking is not None
+        cursor, batches, size = self._unpacking
+        rest, position = batch.rest(), cursor.position
+
+        def resumed() -> Iterator[RecordBatch]:
+            self._suspended, cursor.position = None, position
+            yield rest
+
+        self._suspended, cursor.position = cursor, batch.next_offset
+        self._buffer.put_back(Fetched(cursor, chain(resumed(), batches), size))
+        self._open = self._unpacking = None
 
     def _take_from(self, batch: OpenBatch[K, V], taken: list[Record[K, V]], count: int) -> None:
         try:

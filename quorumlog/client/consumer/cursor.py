@@ -4,21 +4,39 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
-from typing import TypeAlias
+from dataclasses import dataclass, field
+from itertools import starmap
+from typing import NamedTuple, TypeAlias
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.records import RecordBatch
 from quorumlog.client.base.topic_partition import TopicPartition
+from quorumlog.client.consumer.run import Decoded, Encoded, Run
 from quorumlog.proto import service_pb2
-from quorumlog.proto.batch import BatchError, check_batch, decode_checked_batch
+from quorumlog.proto.batch import BatchColumns, BatchError, check_batch, decode_checked_batch
 from quorumlog.proto.codec import load_codec
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.proto.invariants import checked
+from quorumlog.proto.protocol import TURN_RECORDS
 from quorumlog.proto.token import NO_TOKEN, Token
 
 # Called with the first deleted offset and the first available one.
 OnGap: TypeAlias = Callable[[TopicPartition, int, int], None]
+
+
+class DecodedBatch(NamedTuple):
+    """Small batches of a run, to be delivered as one. It is far cheaper to make than a RecordBatch."""
+
+    partition: TopicPartition
+    base_offset: int
+    records: Decoded
+    fence: int
+
+    def as_batch(self) -> RecordBatch:
+        columns, append_time_ms = self.records.as_columns(), self.records.append_times_ms[-1]
+        return RecordBatch(
+            *self.partition, self.base_offset, append_time_ms, columns, 0, len(columns), self.fence
+        )
 
 
 @checked
@@ -47,18 +65,15 @@ class Cursor:
     on_gap: OnGap | None = None  # called for records that retention deleted; if None, they are an error
     strict: bool = False  # raise if a tombstone may have been missed
     began: Token | None = None  # of its first response, if that was for the partition's first record
+    topic_partition: TopicPartition = field(init=False)
 
     def __post_init__(self) -> None:
         self.fetched = self.position
+        self.topic_partition = tuple.__new__(TopicPartition, (self.topic, self.partition))
 
     def _check(self) -> None:
         assert self.fetched >= self.position >= 0
         assert self.high_watermark >= 0
-
-    @property
-    def topic_partition(self) -> TopicPartition:
-        """The topic and partition that this cursor reads."""
-        return TopicPartition(self.topic, self.partition)
 
     @property
     def next_offset(self) -> int:
@@ -105,6 +120,19 @@ class Cursor:
         self.token = self.token.merged(response.token)
         return True
 
+    def arrived_run(self, run: Run, token: Token) -> None:
+        """Like `arrived`, for a run of a fetch stream. Its node has reached the cursor's token."""
+        content = run.content
+        if isinstance(content, Encoded):
+            for codec in set(content.codecs):
+                _check_codec(f"{self.topic}/{self.partition} at offset {run.base_offset}", codec)
+        if self.strict and self.began is None:
+            self.began = token if self.fetched <= run.start_offset else NO_TOKEN
+        self.fetched = run.next_offset
+        self.may_begin_later = False
+        self.high_watermark = run.high_watermark
+        self.token = token
+
     def _check_deletes(self, response: service_pb2.FetchResponse) -> None:
         """Raise DeletesMissed if compaction may have removed tombstones for values that were already read."""
         if self.began is None:
@@ -139,33 +167,68 @@ class Cursor:
         steps: tuple[service_pb2.FetchedBatch | int, ...] = (*response.batches, response.next_offset)
         return filter(None, map(self._unpacked, steps))  # a generator would end at the first error
 
+    def unpack_run(self, run: Run) -> Iterator[RecordBatch | DecodedBatch]:
+        """Like `unpack`. Consecutive small batches come as one."""
+        content = run.content
+        if isinstance(content, Decoded) and len(content.values) <= TURN_RECORDS:
+            return map(self._unpacked_together, (run.base_offset,), (content,))
+        return filter(None, starmap(self._unpacked_step, _steps(run.base_offset, content)))
+
+    def _unpacked_step(
+        self, base_offset: int, step: Decoded | service_pb2.FetchedBatch
+    ) -> RecordBatch | DecodedBatch | None:
+        return (
+            self._unpacked_together(base_offset, step) if isinstance(step, Decoded) else self._unpacked(step)
+        )
+
+    def _unpacked_together(self, base_offset: int, records: Decoded) -> RecordBatch | DecodedBatch:
+        next_offset = base_offset + len(records.values)
+        batch: RecordBatch | DecodedBatch
+        if self.position <= base_offset and (self.end is None or next_offset <= self.end):
+            batch = tuple.__new__(DecodedBatch, (self.topic_partition, base_offset, records, self.fence))
+        else:
+            batch = self._trimmed(base_offset, records.append_times_ms[-1], records.as_columns())
+        self.position = next_offset
+        return batch
+
     def _unpacked(self, fetched: service_pb2.FetchedBatch | int) -> RecordBatch | None:
         if isinstance(fetched, int):  # the end of the response
             self.position = max(self.position, fetched)
             return None
         try:
-            return self._trimmed(fetched)
+            columns = decode_checked_batch(fetched.header, fetched.body)  # checked when it arrived
+            return self._trimmed(fetched.base_offset, fetched.append_time_ms, columns)
+        except BatchError as error:
+            raise unreadable(self.topic, self.partition, fetched, error) from error
         finally:  # also skip offsets that compaction has removed
             self.position = max(self.position, fetched.base_offset + fetched.header.span)
 
-    def _trimmed(self, fetched: service_pb2.FetchedBatch) -> RecordBatch:
-        try:
-            columns = decode_checked_batch(fetched.header, fetched.body)  # checked when it arrived
-        except BatchError as error:
-            raise unreadable(self.topic, self.partition, fetched, error) from error
+    def _trimmed(self, base_offset: int, append_time_ms: int, columns: BatchColumns) -> RecordBatch:
         deltas = columns.offset_deltas  # rising
-        first = bisect_left(deltas, self.position - fetched.base_offset)
-        last = len(columns) if self.end is None else bisect_left(deltas, self.end - fetched.base_offset)
+        first = bisect_left(deltas, self.position - base_offset) if self.position > base_offset else 0
+        last = len(deltas) if self.end is None else max(first, bisect_left(deltas, self.end - base_offset))
         return RecordBatch(
-            self.topic,
-            self.partition,
-            fetched.base_offset,
-            fetched.append_time_ms,
-            columns,
-            first,
-            max(first, last),
-            self.fence,
+            self.topic, self.partition, base_offset, append_time_ms, columns, first, last, self.fence
         )
+
+
+def _steps(
+    offset: int, content: Decoded | Encoded
+) -> Iterator[tuple[int, Decoded | service_pb2.FetchedBatch]]:
+    """Yield the parts of a run that begins at `offset`, each with its base offset."""
+    if isinstance(content, Decoded):
+        for turn in content.turns():
+            yield offset, turn
+            offset += len(turn.values)
+        return
+    for group in content.groups():
+        if len(group.bodies) > 1 and (decoded := group.decoded()) is not None:
+            yield offset, decoded
+            offset += len(decoded.values)
+            continue
+        for number, span in enumerate(group.spans):  # so only an irregular batch is reported
+            yield offset, group.batch(number, offset)
+            offset += span
 
 
 def check_arrived(topic: str, partition: int, fetched: service_pb2.FetchedBatch) -> None:
@@ -173,12 +236,19 @@ def check_arrived(topic: str, partition: int, fetched: service_pb2.FetchedBatch)
 
     The codec is checked before decoding, since a consumer would skip a batch that it then failed to decode.
     """
+    place = f"{topic}/{partition} at offset {fetched.base_offset}"
     try:
         check_batch(fetched.header, fetched.body)
-        load_codec(fetched.header.codec)
-    except (BatchError, MissingExtra) as error:
-        kind = errors.DataDamaged if isinstance(error, BatchError) else errors.MissingExtra
-        raise kind(f"{topic}/{partition} at offset {fetched.base_offset}: {error}") from error
+    except BatchError as error:
+        raise errors.DataDamaged(f"{place}: {error}") from error
+    _check_codec(place, fetched.header.codec)
+
+
+def _check_codec(place: str, codec: int) -> None:
+    try:
+        load_codec(codec)
+    except MissingExtra as error:
+        raise errors.MissingExtra(f"{place}: {error}") from error
 
 
 def unreadable(

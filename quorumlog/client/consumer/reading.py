@@ -1,4 +1,4 @@
-"""The consumer's I/O layer: runs a fetch task per partition, and follows changes to the topics."""
+"""The consumer's I/O layer: starts and stops the reading of partitions, and follows changes to the topics."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.buffer import AnyCursor
 from quorumlog.client.consumer.core import ConsumerCore, Effect, StartReader, StopReader
 from quorumlog.client.consumer.cursor import Cursor
-from quorumlog.client.consumer.fetching.locator import Locator
-from quorumlog.client.consumer.fetching.reader import Admission, Fetching, Readers
-from quorumlog.client.consumer.fetching.replica_choice import ReplicaChoice
+from quorumlog.client.consumer.fetching.attempts import Fetching
+from quorumlog.client.consumer.fetching.readers import Readers
 from quorumlog.client.consumer.options import ConsumerOptions
+from quorumlog.client.consumer.topic_ends import TopicEnds
 from quorumlog.client.metrics import catalogue, gauges
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
@@ -38,22 +38,19 @@ class Reading(Generic[K, V]):
         core: ConsumerCore[K, V],
         has_begun: Callable[[], None],
     ) -> None:
-        """Set up a consumer's fetching. `has_begun` is called whenever a partition's fetch task starts."""
-        self.replicas = replicas = ReplicaChoice(connection, options.from_node)
-        self.locator = Locator(connection, options, replicas)
+        """Set up a consumer's fetching. `has_begun` is called whenever partitions begin to be read."""
         self.changed = asyncio.Event()  # something came, ended or failed
+        self._fetching = Fetching(connection, options, core, self.changed.set)
+        self.replicas = self._fetching.replicas
+        self.locator = self._fetching.locator
         self.assigning = asyncio.Lock()
         self.whole: set[str] = set()  # topics read with all their partitions, however many there are
         self._connection = connection
         self._options = options
         self._core = core
         self._has_begun = has_begun
-        max_bytes = options.max_fetch_bytes
-        self._admission = Admission(core, options.max_buffered_bytes, max_bytes)
-        self._fetching = Fetching(
-            connection, replicas, self.locator, self._admission, max_bytes, self._arrived
-        )
         self._readers = Readers(self._fetching, self._reader_ended)
+        self._last_failure: tuple[BaseException, QuorumlogError] | None = None  # and what the user is told
         self._replacing: dict[str, asyncio.Task[None]] = {}  # look up where to begin in a new topic
         self._looking: Supervised | None = None  # for new partitions
         self._looking_failure: QuorumlogError | None = None
@@ -76,14 +73,20 @@ class Reading(Generic[K, V]):
 
     async def assign_topics(self, topics: Collection[str]) -> None:
         """Assign all partitions of these topics, or only those in the consumer's `partitions` option."""
-        deadline = self._connection.deadline()
+        # The new partitions of a topic that is followed do not begin at `start`.
+        followed = self.whole if self._looking is not None else set()
+        assigned: dict[str, list[TopicPartition]] = {}
+        for partition in self._core.cursors:
+            assigned.setdefault(partition.topic, []).append(partition)
+        wanted = {topic: self._options.partitions for topic in topics if topic not in followed}
+        found = await self.locator.cursors_by_topic(wanted, self._connection.deadline())
         partitions: list[TopicPartition] = []
         for topic in topics:
-            if self._looking is not None and topic in self.whole:  # new ones do not begin at `start`
-                partitions += [each for each in self._core.cursors if each.topic == topic]
-            else:
-                partitions += await self.locator.partitions_of(topic, deadline)
-        await self.assign(partitions, deadline)
+            partitions += found[topic] if topic in found else assigned.get(topic, [])
+        known = self._core.cursors
+        new = {each: cursor for own in found.values() for each, cursor in own.items() if each not in known}
+        self._core.assign(partitions, new)
+        self.run_effects()
         options = self._options
         self.whole = set(topics) if options.partitions is None else set()
         follows = options.partitions is None and options.end is None and not options.reverse
@@ -163,7 +166,18 @@ class Reading(Generic[K, V]):
         while effects := self._core.effects():
             for effect in effects:
                 self._perform(effect)
-        self._admission.buffer_changed()
+            if not self._is_closed and any(isinstance(each, StartReader) for each in effects):
+                self._has_begun()
+        self._readers.notify()
+
+    def follow_ends(self, topic: str) -> TopicEnds:
+        """Have the fetch stream report a topic's end offsets. Call it before the consumer starts."""
+        ends = self._readers.stream.ends = TopicEnds(topic)
+        return ends
+
+    def release(self) -> None:
+        """Close the fetch stream, once the consumer has reached its end offsets."""
+        self._readers.release()
 
     def _perform(self, effect: Effect) -> None:
         if isinstance(effect, StopReader):
@@ -171,7 +185,6 @@ class Reading(Generic[K, V]):
         elif self._is_closed:
             return
         elif isinstance(effect, StartReader):
-            self._has_begun()
             self._readers.start(effect.cursor)
         elif self._options.group is not None:  # the leader assigns the partitions of the new topic
             self._core.revoke([each for each in self._core.cursors if each.topic == effect.topic])
@@ -179,17 +192,14 @@ class Reading(Generic[K, V]):
             task = spawn(self._replace(effect.topic))
             self._replacing[effect.topic] = task
 
-    def _arrived(self, cursor: AnyCursor, response: service_pb2.FetchResponse) -> None:
-        """Buffer a fetch response, update the metrics, and wake any waiting read."""
-        self._connection.meter.throttled(response.throttled_ms)
-        self._connection.meter.fetched(cursor.topic, response)
-        self._core.arrived(cursor, response)
-        self.run_effects()
-        self.changed.set()
-
     def _reader_ended(self, cursor: AnyCursor, error: BaseException | None) -> None:
         """Store a reader's error, even an unexpected one, so that the next read raises it."""
-        self._core.ended(cursor, None if error is None else _told(cursor.topic_partition, error))
+        told = None
+        if error is not None:
+            if self._last_failure is None or self._last_failure[0] is not error:  # else it has failed several
+                self._last_failure = error, _told(cursor.topic_partition, error)
+            _, told = self._last_failure
+        self._core.ended(cursor, told)
         self.changed.set()
 
     async def _replace(self, topic: str) -> None:
@@ -197,10 +207,9 @@ class Reading(Generic[K, V]):
         try:
             async with self.assigning:
                 deadline = self._connection.deadline()
-                partitions = [each for each in self._core.cursors if each.topic == topic]
-                if topic in self.whole:
-                    partitions = await self.locator.partitions_of(topic, deadline)
-                self._core.replace(topic, await self.locator.cursors(partitions, deadline))
+                numbers = [each.partition for each in self._core.cursors if each.topic == topic]
+                wanted = {topic: None if topic in self.whole else numbers}
+                self._core.replace(topic, (await self.locator.cursors_by_topic(wanted, deadline))[topic])
         except Exception as error:  # noqa: BLE001 - whatever it is, the next read raises it
             self._core.not_replaced(topic, _told(TopicPartition(topic, 0), error))
         finally:

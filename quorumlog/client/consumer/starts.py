@@ -43,6 +43,17 @@ class StartAt:
             return [earliest, latest]
         return [earliest]
 
+    def within(self, bounds: service_pb2.TopicBounds, partitions: Sequence[int]) -> list[int] | None:
+        """Compute this position's offset in each partition, or return None if that takes queries."""
+        if self.offset is not None:
+            return [self.offset] * len(partitions)
+        if self.append_time_ms is not None or self.from_end:
+            return None
+        starts, ends = bounds.start_offsets[:], bounds.end_offsets[:]
+        if self.from_start is not None:
+            return [min(starts[each] + self.from_start, ends[each]) for each in partitions]
+        return list(map((starts if self.from_end is None else ends).__getitem__, partitions))
+
     def resolve(self, answers: Sequence[service_pb2.OffsetAnswer]) -> int:
         """Compute this position's offset from the node's ListOffsets responses."""
         if self.offset is not None:

@@ -29,6 +29,7 @@ STREAMS: Final = dict(_methods(streams=True))
 DECODERS: Final = {
     **dict(STREAMS.values()),
     Method.PRODUCE_STREAM: service_pb2.ProduceResponse.FromString,
+    Method.FETCH_STREAM: service_pb2.FetchStreamResponse.FromString,
     Method.JOIN_GROUP: service_pb2.GroupMessage.FromString,
 }
 

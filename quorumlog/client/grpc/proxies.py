@@ -72,7 +72,11 @@ class ProxyAwareTransport(GrpcTransport):
             first = await _first_accepted(open_call)
             return RenewingStream(self, first, open_call) if method is Method.PRODUCE_STREAM else first
 
-        return LazyStream(self.address, open_writable()) if request is None else open_call()
+        if (
+            request is not None or method is Method.FETCH_STREAM
+        ):  # its reader hedges, and sends a request first
+            return open_call()
+        return LazyStream(self.address, open_writable())
 
     async def check_size(self, size: int, kind: type[QuorumlogError], timeout_s: float) -> None:
         """Raise `kind` if the proxy refuses requests of `size` bytes."""

@@ -41,6 +41,11 @@ class Meter:
         self._held_back_ms = 0
         self._told_s = -math.inf
 
+    @property
+    def is_recording(self) -> bool:
+        """Whether any metrics are exported, so that counting is worth its time."""
+        return bool(registrations)
+
     def delivered(self, topic: str, records: int, began_s: float, error: QuorumlogError | None) -> None:
         """Count a batch that was acknowledged, or has failed."""
         if not registrations:
@@ -57,7 +62,7 @@ class Meter:
             self._record(catalogue.FETCHED, sum(batch.header.count for batch in response.batches), topic)
 
     def fetched_records(self, topic: str, count: int) -> None:
-        """Count the records of a read by offset."""
+        """Count the records of a run, or of a read by offset."""
         if registrations:
             self._record(catalogue.FETCHED, count, topic)
 

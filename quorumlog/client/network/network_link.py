@@ -84,6 +84,9 @@ class NetworkLink(Link):
     def open_produce(self, target: Target) -> ProduceStream:
         return self._open(target, Method.PRODUCE_STREAM, None)
 
+    def open_fetch(self, target: Target) -> ProduceStream:
+        return self._open(target, Method.FETCH_STREAM, None)
+
     def open_join(self, target: Target) -> ProduceStream:
         return self._open(target, Method.JOIN_GROUP, None)
 

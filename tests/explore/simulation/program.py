@@ -106,6 +106,10 @@ class SimulatedLink(Link):
         """See Link."""
         return self._open(target, "ProduceStream", b"", service_pb2.ProduceResponse.FromString)
 
+    def open_fetch(self, target: Target) -> SimulatedStream:
+        """See Link."""
+        return self._open(target, "FetchStream", b"", service_pb2.FetchStreamResponse.FromString)
+
     def open_join(self, target: Target) -> SimulatedStream:
         """See Link."""
         return self._open(target, "Join", b"", service_pb2.GroupMessage.FromString)

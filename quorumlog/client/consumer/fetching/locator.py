@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, cast
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import reduce
+from typing import Any, TypeAlias, cast
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.topic_partition import Offsets, TopicPartition
-from quorumlog.client.connection.connection import Connection
+from quorumlog.client.connection.connection import Connection, Node
 from quorumlog.client.consumer.buffer import AnyCursor
 from quorumlog.client.consumer.cursor import Cursor
 from quorumlog.client.consumer.fetching.replica_choice import ReplicaChoice
 from quorumlog.client.consumer.offsets import look_up
 from quorumlog.client.consumer.options import CONSISTENCIES, ConsumerOptions, end_offset, tokens_for
 from quorumlog.client.consumer.reverse_cursor import ReverseCursor
-from quorumlog.client.consumer.starts import LATEST, StartAt, parse_start
+from quorumlog.client.consumer.starts import EARLIEST, LATEST, StartAt, parse_start
+from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.token import NO_TOKEN, Token
+
+# Where the partitions of a topic end: nowhere, all alike, or each at an offset of its own or nowhere.
+_Ends: TypeAlias = StartAt | list[StartAt | None] | None
 
 
 class Locator:
@@ -26,13 +31,7 @@ class Locator:
         self._connection = connection
         self._options = options
         self._replicas = replicas
-
-    async def partitions_of(self, topic: str, deadline: Deadline) -> list[TopicPartition]:
-        """Return the partitions of a topic that the options select. Raises UnknownTopic."""
-        numbers: Iterable[int] | None = self._options.partitions
-        if numbers is None:
-            numbers = range(await self._connection.topics.partitions(topic, fresh=True, deadline=deadline))
-        return [TopicPartition(topic, number) for number in numbers]
+        self._start = EARLIEST
 
     async def cursors(
         self, partitions: Iterable[TopicPartition], deadline: Deadline
@@ -41,11 +40,22 @@ class Locator:
         numbers: dict[str, list[int]] = {}
         for topic, number in partitions:
             numbers.setdefault(topic, []).append(number)
-        found: dict[TopicPartition, AnyCursor] = {}
-        for topic in numbers:
-            for cursor in await self._cursors_of(topic, numbers[topic], deadline):
-                found[cursor.topic_partition] = cursor
-        return found
+        by_topic = await self.cursors_by_topic(numbers, deadline)
+        return {partition: cursor for own in by_topic.values() for partition, cursor in own.items()}
+
+    async def cursors_by_topic(
+        self, wanted: Mapping[str, Sequence[int] | None], deadline: Deadline
+    ) -> dict[str, dict[TopicPartition, AnyCursor]]:
+        """Like `cursors`, for these partitions of each topic. None stands for all.
+
+        One request serves all topics. A start or end by time or by a number of records takes one per topic.
+        """
+        self._start = parse_start(self._options.start)  # a relative time counts from now
+        bounds, token = await self._bounds(wanted, deadline) if wanted else ({}, NO_TOKEN)
+        return {
+            topic: await self._cursors_of(topic, numbers, bounds.get(topic), token, deadline)
+            for topic, numbers in wanted.items()
+        }
 
     async def moved(self, cursor: AnyCursor, where: StartAt, deadline: Deadline) -> AnyCursor:
         """Return a cursor of the same partition at the position `where`. Raises TopicReplaced."""
@@ -77,55 +87,110 @@ class Locator:
             return {"consistency": CONSISTENCIES["linearizable"], "after": after}
         return {"consistency": CONSISTENCIES["session" if after else "committed"], "after": after}
 
-    async def _cursors_of(self, topic: str, numbers: list[int], deadline: Deadline) -> list[AnyCursor]:
-        count = await self._connection.topics.partitions(topic, fresh=True, deadline=deadline)
-        topic_id = self._connection.topics.topic_id(topic)
-        for number in numbers:
+    async def _bounds(
+        self, topics: Collection[str], deadline: Deadline
+    ) -> tuple[dict[str, service_pb2.TopicBounds], Token]:
+        """Return the offset ranges of these topics, and the replica's token. An older node returns none."""
+        known = NO_TOKEN
+        if self._options.consistency != "committed":  # else whatever the replica has, also of the topics
+            known = reduce(Token.merged, map(self._connection.topics.described_at, topics), known)
+        fields = self.freshness(known)
+        node: Node = ""
+        if self._start.offset is None or self._options.end is not None or self._options.reverse:
+            node = await self._replicas.node(deadline)
+        else:  # no offset depends on the replica, so only the topics must be found
+            fields = {"after": [self._connection.session, known]}
+        request = service_pb2.ListOffsetsRequest(topic=next(iter(topics)), bounds_of=topics, **fields)
+        response = await self._connection.call(request, node=node, deadline=deadline)
+        token = Token(response.token)
+        for each in response.bounds:
+            self._connection.topics.found(each.topic, each.topic_id, len(each.end_offsets), token)
+        return {each.topic: each for each in response.bounds}, token
+
+    async def _cursors_of(
+        self,
+        topic: str,
+        chosen: Sequence[int] | None,
+        bounds: service_pb2.TopicBounds | None,
+        token: Token,
+        deadline: Deadline,
+    ) -> dict[TopicPartition, AnyCursor]:
+        if bounds is not None and max(chosen or (0,)) < len(bounds.end_offsets):
+            count, topic_id = len(bounds.end_offsets), bounds.topic_id
+        else:  # the node is older, or may lag behind the addition of partitions
+            bounds, token = None, NO_TOKEN
+            count = await self._connection.topics.partitions(topic, fresh=True, deadline=deadline)
+            topic_id = self._connection.topics.topic_id(topic)
+        numbers: Sequence[int] = range(count) if chosen is None else chosen
+        for number in chosen or ():
             if not 0 <= number < count:
                 raise errors.UnknownPartition(f"{topic} has partitions 0 to {count - 1}, got {number}")
-        start = parse_start(self._options.start)
-        ends = {number: self._end_of(topic, number) for number in numbers}
-        wanted = [(number, start) for number in numbers]
-        wanted += [(number, end) for number, end in ends.items() if end is not None]
+        start, ends = self._start, self._ends_of(topic, numbers)
+        firsts = None if bounds is None else start.within(bounds, numbers)
+        lasts = None if bounds is None else _ends_within(bounds, numbers, ends)
+        if bounds is not None and firsts is not None and lasts is not None:
+            latests = LATEST.within(bounds, numbers) if self._options.reverse else None
+        else:
+            try:
+                firsts, lasts, latests, found_at = await self._ranges(
+                    topic, topic_id, numbers, ends, deadline
+                )
+            except errors.TopicReplaced:  # since it was described
+                if deadline.is_over:
+                    raise
+                return await self._cursors_of(topic, chosen, None, NO_TOKEN, deadline)
+            token = token.merged(found_at)
+        if latests:  # a reverse read cannot start after the end
+            lasts = [
+                end if last is None else min(last, end) for last, end in zip(lasts, latests, strict=True)
+            ]
+        # With the token, the next replica must know the topic and these offsets, too.
+        ranges = zip(numbers, firsts, lasts, strict=True)
+        cursors: Sequence[AnyCursor]
+        if self._options.reverse:
+            cursors = [self._reverse_cursor(topic, *each) for each in ranges]
+        else:
+            cursors = [Cursor(topic, number, first, last) for number, first, last in ranges]
+        may_begin_later = self._start.offset is None
+        for cursor in cursors:
+            cursor.token, cursor.topic_id, cursor.may_begin_later = token, topic_id, may_begin_later
+            if self._options.strict and isinstance(cursor, Cursor):
+                cursor.strict = True
+        return {cursor.topic_partition: cursor for cursor in cursors}
+
+    async def _ranges(
+        self, topic: str, topic_id: int, numbers: Sequence[int], ends: _Ends, deadline: Deadline
+    ) -> tuple[list[int], Sequence[int | None], list[int] | None, Token]:
+        """Ask for the first and last offsets to read, and in reverse for the ends. Raises TopicReplaced."""
+        each_end = ends if isinstance(ends, list) else [ends] * len(numbers)
+        wanted = [(number, self._start) for number in numbers]
+        wanted += [(number, end) for number, end in zip(numbers, each_end, strict=True) if end is not None]
         if self._options.reverse:
             wanted += [(number, LATEST) for number in numbers]
-        try:
-            offsets, token = await self._look_up(topic, wanted, deadline, topic_id)
-        except errors.TopicReplaced:  # since it was described
-            if deadline.is_over:
-                raise
-            return await self._cursors_of(topic, numbers, deadline)
+        offsets, token = await self._look_up(topic, wanted, deadline, topic_id)
         found = iter(offsets)
         firsts = [next(found) for _ in numbers]
-        lasts = [None if end is None else next(found) for end in ends.values()]
-        if self._options.reverse:  # a reverse read cannot start after the end
-            lasts = [
-                latest if last is None else min(last, latest)
-                for last, latest in zip(lasts, found, strict=True)
-            ]
-        cursors = [self._cursor(topic, *each) for each in zip(numbers, firsts, lasts, strict=True)]
-        for cursor in cursors:
-            # The next replica must know the topic and these offsets, too.
-            cursor.token, cursor.topic_id = token, topic_id
-        return cursors
+        lasts = [None if end is None else next(found) for end in each_end]
+        return firsts, lasts, list(found), token
 
-    def _cursor(self, topic: str, partition: int, first: int, last: int | None) -> AnyCursor:
-        moves = parse_start(self._options.start).offset is None
-        if not self._options.reverse:
-            strict = self._options.strict
-            return Cursor(topic, partition, first, last, may_begin_later=moves, strict=strict)
+    def _reverse_cursor(self, topic: str, partition: int, first: int, last: int | None) -> ReverseCursor:
         assert last is not None
-        newest, max_bytes = max(first, last), self._options.max_fetch_bytes
-        return ReverseCursor(topic, partition, newest, first, may_begin_later=moves, max_bytes=max_bytes)
+        return ReverseCursor(
+            topic, partition, max(first, last), first, max_bytes=self._options.max_fetch_bytes
+        )
+
+    def _ends_of(self, topic: str, numbers: Sequence[int]) -> _Ends:
+        end = self._options.end
+        if isinstance(end, Mapping):
+            return [self._end_of(topic, number) for number in numbers]
+        return None if end is None else parse_start(end, name="end")
 
     def _end_of(self, topic: str, partition: int) -> StartAt | None:
         end = self._options.end
         if self._options.ends_by_number:
             return StartAt(offset=end_offset(cast("Mapping[int, int]", end), partition))
-        if isinstance(end, Mapping):
-            offset = cast(Offsets, end).get(TopicPartition(topic, partition))
-            return None if offset is None else StartAt(offset=offset)
-        return None if end is None else parse_start(end, name="end")
+        offset = cast(Offsets, end).get(TopicPartition(topic, partition))
+        return None if offset is None else StartAt(offset=offset)
 
     async def _look_up(
         self, topic: str, wanted: Sequence[tuple[int, StartAt]], deadline: Deadline, topic_id: int = 0
@@ -137,3 +202,12 @@ class Locator:
         fields = {**self.freshness(described_at), "topic_id": topic_id}
         offsets, token = await look_up(self._connection, topic, wanted, fields, node, deadline)
         return offsets, token.merged(described_at)
+
+
+def _ends_within(
+    bounds: service_pb2.TopicBounds, numbers: Sequence[int], ends: _Ends
+) -> Sequence[int | None] | None:
+    """Return the offset at which each partition ends, or None if that takes a request."""
+    if isinstance(ends, StartAt):
+        return ends.within(bounds, numbers)
+    return [None] * len(numbers) if ends is None else [None if each is None else each.offset for each in ends]

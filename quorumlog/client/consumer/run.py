@@ -1,0 +1,213 @@
+"""Run: one partition's batches from the columns of a fetch stream's response. No I/O.
+
+Keyed writes over many partitions leave about one record in each batch, and decoding a batch costs ten times
+as much as a record. So small batches are decoded together: all of a response at once if their records then
+take no more memory than the node has charged, or else those of one run when its turn comes.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from itertools import accumulate, pairwise, repeat
+from typing import Final, NamedTuple
+
+from quorumlog.client.base import errors
+from quorumlog.proto import batch_pb2, service_pb2
+from quorumlog.proto.batch import ENCODING_COLUMNS, BatchColumns, Header, Parts, columns_of
+from quorumlog.proto.checksum import crc32c_of_bytes
+from quorumlog.proto.concatenation import concatenate, decompressed, per_record
+from quorumlog.proto.protocol import FETCHED_PARTITION_BYTES, RUN_BATCH_BYTES, TURN_RECORDS
+
+# Larger batches are decoded one by one, because their fixed costs are small beside those of their records.
+_SMALL_BYTES: Final = 4 * 1024
+_SMALL_RECORDS: Final = 16
+# The memory of a decoded record besides its content, and of each of its headers.
+_RECORD_BYTES: Final = 128
+_HEADER_BYTES: Final = 192
+
+
+class Decoded(NamedTuple):
+    """The records of consecutive small batches. Each column but the first has one item for each record."""
+
+    batch_counts: Sequence[int]
+    timestamps_ms: Sequence[int]
+    append_times_ms: Sequence[int]
+    keys: Sequence[bytes | None] | None  # None: no record has a key
+    values: Sequence[bytes | None]
+    headers: Sequence[tuple[Header, ...]] | None  # likewise
+    body_bytes: int
+
+    def part(self, first_batch: int, last_batch: int, first: int, last: int, body_bytes: int) -> Decoded:
+        """Return some of the batches, which have the records at the positions [first, last)."""
+        counts, timestamps_ms, append_times_ms, keys, values, headers, _ = self
+        columns = (
+            counts[first_batch:last_batch],
+            timestamps_ms[first:last],
+            append_times_ms[first:last],
+            keys and keys[first:last],
+            values[first:last],
+            headers and headers[first:last],
+            body_bytes,
+        )
+        return tuple.__new__(Decoded, columns)  # a third of the constructor's time
+
+    def turns(self) -> Iterator[Decoded]:
+        """Divide the batches, so that other partitions get a turn in between."""
+        ends = [0, *accumulate(self.batch_counts)]
+        first = 0
+        while first < len(self.batch_counts):
+            last = max(first + 1, bisect_right(ends, ends[first] + TURN_RECORDS) - 1)
+            body_bytes = self.body_bytes * (ends[last] - ends[first]) // ends[-1]
+            yield self.part(first, last, ends[first], ends[last], body_bytes)
+            first = last
+
+    def as_columns(self) -> BatchColumns:
+        """Return the records as one batch: a merged one, unless they were produced together."""
+        first_ms, keys, count = self.timestamps_ms[0], self.keys, len(self.values)
+        parts = None
+        if len(self.batch_counts) > 1:
+            firsts = [0, *accumulate(self.batch_counts[:-1])]
+            times_ms = [self.append_times_ms[each] for each in firsts]
+            parts = Parts(firsts, self.batch_counts, times_ms, raft_indexes=())
+        return BatchColumns(
+            values=self.values,
+            keys=keys if keys and keys.count(None) < count else None,
+            first_timestamp_ms=first_ms,
+            timestamp_deltas=[each - first_ms for each in self.timestamps_ms],
+            offset_deltas=range(count),
+            headers={position: each for position, each in enumerate(self.headers or ()) if each},
+            size=self.body_bytes,
+            parts=parts,
+        )
+
+
+class Encoded(NamedTuple):
+    """Consecutive batches as they are stored. Each column has one item for each batch."""
+
+    counts: Sequence[int]
+    spans: Sequence[int]
+    first_timestamps_ms: Sequence[int]
+    append_times_ms: Sequence[int]
+    encodings: bytes
+    codecs: bytes
+    bodies: Sequence[bytes]
+
+    def part(self, first: int, last: int) -> Encoded:
+        return tuple.__new__(Encoded, [column[first:last] for column in self])
+
+    @property
+    def is_regular(self) -> bool:
+        """Whether all batches are native, and have a record at each of their offsets."""
+        return self.counts == self.spans and self.encodings.count(ENCODING_COLUMNS) == len(self.encodings)
+
+    def groups(self) -> Iterator[Encoded]:
+        """Divide the batches into groups to decode together: small ones for one turn, or any single one."""
+        first = records = 0
+        was_small = False
+        for number, (count, body) in enumerate(zip(self.counts, self.bodies, strict=True)):
+            is_small = count <= _SMALL_RECORDS and len(body) <= _SMALL_BYTES
+            records += count
+            if number and not (is_small and was_small and records <= TURN_RECORDS):
+                yield self.part(first, number)
+                first, records = number, count
+            was_small = is_small
+        yield self.part(first, len(self.bodies))
+
+    def decoded(self) -> Decoded | None:
+        """Decode all batches together. Return None if any is irregular, and has to be decoded by itself."""
+        if not self.is_regular:
+            return None
+        counts, bodies = self.counts, self.bodies
+        try:
+            if any(self.codecs):
+                bodies = decompressed(self.codecs, bodies, _SMALL_BYTES)
+            body, timestamps_ms = concatenate(bodies, counts, self.first_timestamps_ms)
+            columns = columns_of(body, 0, (), (), 0, None)
+        except ValueError:
+            return None
+        count, append_times_ms = len(timestamps_ms), per_record(self.append_times_ms, counts)
+        keys = None if columns.keys is None else columns.keys[:]
+        headers = list(map(columns.headers.get, range(count), repeat(()))) if columns.headers else None
+        size = sum(map(len, bodies))
+        return Decoded(counts, timestamps_ms, append_times_ms, keys, columns.values[:], headers, size)
+
+    def batch(self, number: int, base_offset: int) -> service_pb2.FetchedBatch:
+        """Return one batch, with the fields of its header that decoding needs."""
+        body = self.bodies[number]
+        header = batch_pb2.BatchHeader(
+            encoding=self.encodings[number],
+            codec=self.codecs[number],  # type: ignore[arg-type]
+            count=self.counts[number],
+            span=self.spans[number],
+            first_timestamp_ms=self.first_timestamps_ms[number],
+            body_crc32c=crc32c_of_bytes(body),
+            body_size=len(body),
+        )
+        return service_pb2.FetchedBatch(
+            base_offset=base_offset, append_time_ms=self.append_times_ms[number], header=header, body=body
+        )
+
+
+class Run(NamedTuple):
+    """Consecutive batches of one partition. It holds no memory of the other runs of its response."""
+
+    topic: str
+    partition: int
+    start_offset: int
+    high_watermark: int
+    base_offset: int
+    next_offset: int
+    content: Decoded | Encoded
+    size: int  # in memory
+
+    @property
+    def record_count(self) -> int:
+        content = self.content
+        return len(content.values) if isinstance(content, Decoded) else sum(content.counts)
+
+
+def runs_in(columns: service_pb2.BatchRuns) -> Iterator[Run]:
+    """Split a response's columns by partition. Raises DataDamaged."""
+    data, counts = columns.bodies, columns.counts[:]
+    if crc32c_of_bytes(data) != columns.bodies_crc32c:
+        raise errors.DataDamaged("the batches of a response were corrupted in transit")
+    bytes_before = [0, *accumulate(columns.body_sizes[:])]
+    bodies = [data[start:end] for start, end in pairwise(bytes_before)]
+    times_ms = columns.first_timestamps_ms[:], columns.append_times_ms[:]
+    batches = Encoded(
+        counts, columns.spans[:] or counts, *times_ms, columns.encodings, columns.codecs, bodies
+    )
+    batch_counts = columns.batch_counts[:]
+    decoded = _decoded_at_once(batches, len(batch_counts))
+    offsets_before = [0, *accumulate(batches.spans)]
+    for topic, partition, start_offset, high_watermark, base_offset, (first, last) in zip(
+        map(columns.topics[:].__getitem__, columns.topic_numbers[:]),
+        columns.partitions[:],
+        columns.start_offsets[:],
+        columns.high_watermarks[:],
+        columns.base_offsets[:],
+        pairwise(accumulate(batch_counts, initial=0)),
+        strict=True,
+    ):
+        body_bytes = bytes_before[last] - bytes_before[first]
+        before, after = offsets_before[first], offsets_before[last]
+        content = (
+            batches.part(first, last)
+            if decoded is None
+            else decoded.part(first, last, before, after, body_bytes)
+        )
+        size = body_bytes + (last - first) * RUN_BATCH_BYTES + FETCHED_PARTITION_BYTES
+        next_offset = base_offset + after - before
+        yield tuple.__new__(
+            Run, (topic, partition, start_offset, high_watermark, base_offset, next_offset, content, size)
+        )
+
+
+def _decoded_at_once(batches: Encoded, run_count: int) -> Decoded | None:
+    """Decode all batches of a response, unless their records would exceed the memory that was charged."""
+    spare_bytes = len(batches.bodies) * RUN_BATCH_BYTES + run_count * FETCHED_PARTITION_BYTES // 2
+    spare_bytes -= sum(batches.counts) * _RECORD_BYTES
+    if spare_bytes < 0 or any(batches.codecs) or (decoded := batches.decoded()) is None:
+        return None
+    return decoded if sum(map(len, decoded.headers or ())) * _HEADER_BYTES <= spare_bytes else None
