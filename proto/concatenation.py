@@ -6,10 +6,9 @@ and checked on its own: a malformed one must not change the records of its neigh
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import accumulate, chain, repeat
-from operator import add, lt, sub
+from itertools import accumulate, chain, compress, repeat
+from operator import add, lt, mul, sub
 from typing import Final
 
 from google.protobuf.message import DecodeError
@@ -69,13 +68,7 @@ def per_record(items: Sequence[int], counts: Sequence[int]) -> list[int]:
     """Repeat each batch's item for each of its records."""
     if counts.count(1) == len(counts):
         return list(items)
-    repeated: list[int] = []
-    for item, count in zip(items, counts, strict=True):
-        if count == 1:
-            repeated.append(item)
-        else:
-            repeated += [item] * count
-    return repeated
+    return list(chain.from_iterable(map(mul, zip(items), counts)))
 
 
 def _item_counts(bodies: Sequence[bytes], field: str) -> list[int]:
@@ -135,22 +128,20 @@ class _Columns:
         timestamps_ms = per_record(firsts_ms, self._counts)
         if not joined.timestamp_deltas:
             return timestamps_ms
-        deltas, ends, value_ends = (
-            joined.timestamp_deltas[:],
-            self._ends["timestamp_deltas"],
-            self._ends["values"],
-        )
+        deltas = joined.timestamp_deltas[:]
         joined.ClearField("timestamp_deltas")
+        if len(deltas) == len(timestamps_ms) and self._presence("timestamp_deltas") is None:
+            return list(map(add, timestamps_ms, deltas))
+        ends, value_ends = self._ends["timestamp_deltas"], self._ends["values"]
         done = 0
-        while done < len(deltas):  # few of the small bodies have any
-            number = bisect_right(ends, done)
-            count, last = self._counts[number], value_ends[number]
-            if ends[number] - done != count:
+        for end, last, count in compress(
+            zip(ends, value_ends, self._counts, strict=True), _differences(ends)
+        ):
+            if end - done != count:
                 raise BadBatch("timestamp_deltas: this batch field needs one item per record")
-            timestamps_ms[last - count : last] = map(
-                add, repeat(firsts_ms[number]), deltas[done : done + count]
-            )
-            done += count
+            for position in range(last - count, last):
+                timestamps_ms[position] += deltas[done]
+                done += 1
         return timestamps_ms
 
     def shifted(self, field: str, positions: Sequence[int]) -> list[int]:

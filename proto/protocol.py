@@ -62,5 +62,4 @@ TURN_RECORDS: Final = 100
 # A consumer's memory for one partition's share of a response, and for each batch in it, besides the bodies.
 # A fetch stream charges them against its credit. They dominate when records are small.
 FETCHED_PARTITION_BYTES: Final = 1024
-FETCHED_BATCH_BYTES: Final = 256  # in a FetchResponse
-RUN_BATCH_BYTES: Final = 192  # in BatchRuns
+FETCHED_BATCH_BYTES: Final = 256

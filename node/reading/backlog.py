@@ -234,8 +234,8 @@ class _Window:
             (base, start), _, _ = self._heap[0]
             if base != turn.base:
                 break
-            # The smallest batches count about twice their size in the log, so this stretch will fit.
-            size = (self._limits.turn_bytes - turn.size - unpaid_bytes) // 2
+            # A small batch counts more than its size in the log. A stretch should fit all the same.
+            size = (self._limits.turn_bytes - turn.size - unpaid_bytes) * 2 // 5
             await self._take_stretch(turn, start + max(1, size))
             unpaid_bytes = 0
         for position, ahead in self._ahead.items():

@@ -11,7 +11,7 @@ from typing import Final
 
 from quorumlog.node.reading.backlog import Limits, Position
 from quorumlog.node.reading.selection import FIRST_BYTES, MAX_BYTES, bounded_bytes
-from quorumlog.proto.protocol import FETCHED_PARTITION_BYTES, RUN_BATCH_BYTES
+from quorumlog.proto.protocol import FETCHED_BATCH_BYTES, FETCHED_PARTITION_BYTES
 from quorumlog.proto.service_pb2 import FetchStreamRequest
 
 # A turn has this much for each partition with a backlog. With less, most runs would be a single batch.
@@ -59,7 +59,9 @@ class Credit:
             self._drawn.clear()
         else:
             size = min(_QUIET_BYTES, self.left_bytes)
-        return Limits(min(size, max_bytes), self.partition_bytes, RUN_BATCH_BYTES, FETCHED_PARTITION_BYTES)
+        return Limits(
+            min(size, max_bytes), self.partition_bytes, FETCHED_BATCH_BYTES, FETCHED_PARTITION_BYTES
+        )
 
     def draw(self, position: Position, size: int) -> None:
         """Count what a partition has had of the reserve."""
@@ -70,6 +72,6 @@ class Credit:
         self._drawn.pop(position, None)
 
 
-def cost_of(body_bytes: int, batches: int, partitions: int, batch_bytes: int = RUN_BATCH_BYTES) -> int:
+def cost_of(body_bytes: int, batches: int, partitions: int) -> int:
     """Return the credit that a response takes."""
-    return body_bytes + batches * batch_bytes + partitions * FETCHED_PARTITION_BYTES
+    return body_bytes + batches * FETCHED_BATCH_BYTES + partitions * FETCHED_PARTITION_BYTES

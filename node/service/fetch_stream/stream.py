@@ -23,7 +23,7 @@ from quorumlog.node.service.fetch_stream.partitions import Admitted, StreamParti
 from quorumlog.node.service.topic_read import STALE_STREAM_S, Reads
 from quorumlog.proto.batch import ENCODING_KAFKA, ENCODING_MERGED, BatchError
 from quorumlog.proto.encode import varint
-from quorumlog.proto.protocol import FETCHED_BATCH_BYTES, TURN_RECORDS
+from quorumlog.proto.protocol import TURN_RECORDS
 from quorumlog.proto.service_pb2 import FetchResponse, FetchStreamRequest, FetchStreamResponse, PartitionFetch
 from quorumlog.proto.tasks import spawn
 from quorumlog.storage.archive.merging import MERGED_RECORDS
@@ -195,9 +195,7 @@ class FetchStream:
         pieces = [piece for position, response in fetches.items() for piece in _embedded(position, response)]
         for position, response in fetches.items():
             selected = turn.alone[position]
-            self._credit.charged_bytes += cost_of(
-                len(response), len(selected.located), 1, FETCHED_BATCH_BYTES
-            )
+            self._credit.charged_bytes += cost_of(len(response), len(selected.located), 1)
             position.offset = max(position.offset, selected.next_offset)
             selected.count()
         if runs is not None:

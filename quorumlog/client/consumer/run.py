@@ -17,7 +17,7 @@ from quorumlog.proto import batch_pb2, service_pb2
 from quorumlog.proto.batch import ENCODING_COLUMNS, BatchColumns, Header, Parts, columns_of
 from quorumlog.proto.checksum import crc32c_of_bytes
 from quorumlog.proto.concatenation import concatenate, decompressed, per_record
-from quorumlog.proto.protocol import FETCHED_PARTITION_BYTES, RUN_BATCH_BYTES, TURN_RECORDS
+from quorumlog.proto.protocol import FETCHED_BATCH_BYTES, FETCHED_PARTITION_BYTES, TURN_RECORDS
 
 # Larger batches are decoded one by one, because their fixed costs are small beside those of their records.
 _SMALL_BYTES: Final = 4 * 1024
@@ -103,16 +103,22 @@ class Encoded(NamedTuple):
 
     def groups(self) -> Iterator[Encoded]:
         """Divide the batches into groups to decode together: small ones for one turn, or any single one."""
-        first = records = 0
-        was_small = False
-        for number, (count, body) in enumerate(zip(self.counts, self.bodies, strict=True)):
-            is_small = count <= _SMALL_RECORDS and len(body) <= _SMALL_BYTES
-            records += count
-            if number and not (is_small and was_small and records <= TURN_RECORDS):
-                yield self.part(first, number)
-                first, records = number, count
-            was_small = is_small
-        yield self.part(first, len(self.bodies))
+        counts, sizes = self.counts, list(map(len, self.bodies))
+        large = []
+        if max(counts) > _SMALL_RECORDS or max(sizes) > _SMALL_BYTES:
+            pairs = enumerate(zip(counts, sizes, strict=True))
+            large = [
+                number for number, (count, size) in pairs if count > _SMALL_RECORDS or size > _SMALL_BYTES
+            ]
+        ends, first = [0, *accumulate(counts)], 0
+        for next_large in (*large, len(counts)):
+            while first < next_large:
+                last = min(next_large, bisect_right(ends, ends[first] + TURN_RECORDS) - 1)
+                yield self.part(first, last)
+                first = last
+            if first < len(counts):
+                yield self.part(first, first + 1)
+                first += 1
 
     def decoded(self) -> Decoded | None:
         """Decode all batches together. Return None if any is irregular, and has to be decoded by itself."""
@@ -197,7 +203,7 @@ def runs_in(columns: service_pb2.BatchRuns) -> Iterator[Run]:
             if decoded is None
             else decoded.part(first, last, before, after, body_bytes)
         )
-        size = body_bytes + (last - first) * RUN_BATCH_BYTES + FETCHED_PARTITION_BYTES
+        size = body_bytes + (last - first) * FETCHED_BATCH_BYTES + FETCHED_PARTITION_BYTES
         next_offset = base_offset + after - before
         yield tuple.__new__(
             Run, (topic, partition, start_offset, high_watermark, base_offset, next_offset, content, size)
@@ -206,7 +212,7 @@ def runs_in(columns: service_pb2.BatchRuns) -> Iterator[Run]:
 
 def _decoded_at_once(batches: Encoded, run_count: int) -> Decoded | None:
     """Decode all batches of a response, unless their records would exceed the memory that was charged."""
-    spare_bytes = len(batches.bodies) * RUN_BATCH_BYTES + run_count * FETCHED_PARTITION_BYTES // 2
+    spare_bytes = len(batches.bodies) * FETCHED_BATCH_BYTES + run_count * FETCHED_PARTITION_BYTES // 2
     spare_bytes -= sum(batches.counts) * _RECORD_BYTES
     if spare_bytes < 0 or any(batches.codecs) or (decoded := batches.decoded()) is None:
         return None

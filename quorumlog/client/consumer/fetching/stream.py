@@ -27,6 +27,10 @@ class _Opened(NamedTuple):
     target: Target
 
 
+class _Superseded(Exception):
+    """A new stream would use a better connection."""
+
+
 class FetchStream:
     """Feeds the consumer's buffer from a Log/FetchStream call. Its owner runs `read` while it `is_needed`.
 
@@ -46,6 +50,8 @@ class FetchStream:
         self._connection = fetching.connection
         self._on_exhausted = on_exhausted
         self._on_failed = on_failed
+        self._stream: ProduceStream | None = None  # while one is open
+        self._is_writing = False  # a request waits to be sent, and no later one may overtake it
         self._has_news = asyncio.Event()
         self._has_progressed = False  # since the last failure
 
@@ -56,7 +62,14 @@ class FetchStream:
 
     def notify(self) -> None:
         """Tell the node of changed partitions, and of buffer space that has become free."""
-        if self.state.has_news(self._fetching.admission.free_bytes):
+        free_bytes, stream = self._fetching.admission.free_bytes, self._stream
+        if not self.state.has_news(free_bytes):
+            return
+        # An application with a full buffer may not let the event loop run until it has emptied it.
+        if stream is not None and stream.is_free and not (self.state.has_changes or self._is_writing):
+            request, _ = self.state.next_request(free_bytes)
+            stream.put(request.SerializeToString())
+        else:
             self._has_news.set()
 
     async def read(self) -> bool:
@@ -118,16 +131,24 @@ class FetchStream:
             if task.cancelled() or task.exception() is not None:
                 stream.cancel()  # without requests it would stall, so the next stream starts afresh
 
+        def take(response: service_pb2.FetchStreamResponse) -> None:
+            self._take(target, response)
+            if stream.is_superseded():
+                raise _Superseded
+
         sending = spawn(self._send_requests(stream))
         sending.add_done_callback(sender_ended)
+        self._stream, self._is_writing = stream, False
         try:
-            stream.offer_to(partial(self._take, target))
-            while not stream.is_superseded():
-                if (response := await stream.read()) is None:
-                    raise lost(target.address, "the node closed the stream")
-                self._take(target, response)
+            # Unlike reading, this lets the node prepare the next response while the last is decoded.
+            await stream.feed(take)
+            raise lost(target.address, "the node closed the stream")
+        except _Superseded:
+            return
         finally:
             sending.cancel()
+            if self._stream is stream:
+                self._stream = None
 
     async def _send_requests(self, stream: ProduceStream) -> None:
         admission = self._fetching.admission
@@ -136,8 +157,10 @@ class FetchStream:
                 self._has_news.clear()
                 await self._has_news.wait()
             request = self._with_freshness(*self.state.next_request(admission.free_bytes))
+            self._is_writing = True
             if not await stream.write(request.SerializeToString()):
                 return  # reading raises the cause
+            self._is_writing = False
 
     def _with_freshness(
         self, request: service_pb2.FetchStreamRequest, token: Token
@@ -148,8 +171,8 @@ class FetchStream:
 
     # Responses.
 
-    def _take(self, target: Target, response: service_pb2.FetchStreamResponse) -> bool:
-        """Pass each partition's share of a response to the buffer. Always returns True."""
+    def _take(self, target: Target, response: service_pb2.FetchStreamResponse) -> None:
+        """Pass each partition's share of a response to the buffer."""
         connection = self._connection
         connection.record_success(target)
         connection.observe_token(response.token)
@@ -165,7 +188,6 @@ class FetchStream:
             self.ends.arrived(response.ends)
         self._fetching.changed()
         self.notify()
-        return True
 
     def _take_runs(self, target: Target, response: service_pb2.FetchStreamResponse) -> None:
         number, token = response.request_number, Token(response.token)

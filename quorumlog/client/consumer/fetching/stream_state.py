@@ -59,9 +59,14 @@ class StreamState:
         """Return the cursor that a response's item belongs to, or None if the item is out of date."""
         return self.cursors[key] if 0 < self._added_by.get(key, 0) <= request_number else None
 
+    @property
+    def has_changes(self) -> bool:
+        """Whether partitions were added or removed since the last request."""
+        return bool(self._to_add or self._to_remove)
+
     def has_news(self, free_bytes: int) -> bool:
         """Return whether a request is due."""
-        if self._to_add or self._to_remove:
+        if self.has_changes:
             return True
         return abs(self.charged_bytes + free_bytes - self._credit_bytes) > self._buffer_bytes // _CREDIT_SHARE
 
