@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import AsyncGenerator, Mapping, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass, replace
 from typing import Final, TypeAlias
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.arguments import OFFSET_MAX, partition_number, whole_number
 from quorumlog.client.base.records import RecordBatch
-from quorumlog.client.base.topic_partition import Offsets, parse_partition
+from quorumlog.client.base.topic_partition import Offsets, TopicPartition, parse_partition
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.consumer.cursor import Cursor
@@ -25,6 +27,9 @@ Chunk: TypeAlias = list[RecordBatch]  # consecutive batches of one partition; ne
 Chunks: TypeAlias = AsyncGenerator[Chunk, None]
 
 _CHUNK_BYTES: Final = 2 * MIB  # enough to amortize the calls into pyarrow
+_HELD_BYTES: Final = 8 * MIB  # the expected size of the partitions that are fetched together
+_RECORD_BYTES: Final = 128  # the memory of a decoded record besides its content
+_GUESSED_BYTES: Final = 1024  # of a record, before the first has arrived
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,36 +67,63 @@ class TopicRange:
         return [replace(self, offsets=part) for part in parts]
 
     async def chunks(self, connection: Connection, max_rows: int, preferred: str = "") -> Chunks:
-        """Fetch one partition after another, from the node with the id `preferred` while it works."""
-        options = ConsumerOptions(max_buffered_bytes=_CHUNK_BYTES)
-        for partition, offsets in self.offsets.items():
-            if not offsets:
-                continue
-            cursor = Cursor(self.topic, partition, offsets.start, offsets.stop)
-            cursor.token = Token(self.token)
-            cursor.topic_id = self.topic_id
-            consumer: AsyncConsumer = AsyncConsumer(connection, (), options)
-            try:
-                consumer._start_at(cursor, preferred)
-                chunk: Chunk = []
-                rows = size = 0
-                while (batch := await consumer.getbatch(merged=True)) is not None:
+        """Return one partition after another, from the node with the id `preferred` while it works."""
+        consumer: AsyncConsumer = AsyncConsumer(
+            connection, (), ConsumerOptions(max_buffered_bytes=_CHUNK_BYTES)
+        )
+        chunk: Chunk = []
+        rows = size = 0
+        try:
+            async with aclosing(self._batches(consumer, preferred)) as batches:
+                async for batch in batches:
                     for piece in _pieces(batch, max_rows):
-                        if rows + len(piece) > max_rows or size >= _CHUNK_BYTES:
+                        is_full = rows + len(piece) > max_rows or size >= _CHUNK_BYTES
+                        if chunk and (is_full or piece.partition != chunk[0].partition):
                             yield chunk
                             chunk = []
                             rows = size = 0
                         chunk.append(piece)
                         rows += len(piece)
                         size += piece.columns.size
-                if chunk:
-                    yield chunk
-            except (errors.TopicReplaced, errors.OffsetOutOfRange) as error:
-                error.hint = "records of this scan no longer exist; create a new scan of those that remain"
-                error.__notes__ = [error.hint]  # in place of the advice for consumers
-                raise
-            finally:
-                await consumer.close()
+            if chunk:
+                yield chunk
+        except (errors.TopicReplaced, errors.OffsetOutOfRange) as error:
+            error.hint = "records of this scan no longer exist; create a new scan of those that remain"
+            error.__notes__ = [error.hint]  # in place of the advice for consumers
+            raise
+        finally:
+            await consumer.close()
+
+    async def _batches(self, consumer: AsyncConsumer, preferred: str) -> AsyncGenerator[RecordBatch, None]:
+        """Yield the batches by partition. Small partitions are fetched together, to share their reads."""
+        left = deque(partition for partition, offsets in self.offsets.items() if offsets)
+        seen_bytes, seen_records = _GUESSED_BYTES, 1
+        while left:
+            first = left.popleft()
+            held: dict[int, list[RecordBatch]] = {}  # of the partitions after the first
+            offsets_left = _HELD_BYTES * seen_records // seen_bytes - len(self.offsets[first])
+            while left and (offsets_left := offsets_left - len(self.offsets[left[0]])) >= 0:
+                held[left.popleft()] = []
+            consumer._start_at([self._cursor(each) for each in (first, *held)], preferred)
+            held_bytes = 0
+            while (batch := await consumer.getbatch(merged=True)) is not None:
+                size = batch.columns.size + len(batch.columns) * _RECORD_BYTES
+                seen_bytes, seen_records = seen_bytes + size, seen_records + len(batch.columns)
+                if batch.partition == first:
+                    yield batch
+                elif (held_bytes := held_bytes + size) <= 2 * _HELD_BYTES:
+                    held[batch.partition].append(batch)
+                else:  # their records are larger than the earlier ones, so they are fetched again later
+                    consumer._unassign([TopicPartition(self.topic, each) for each in held])
+                    left.extendleft(reversed(held))
+                    held = {}
+            for partition in list(held):
+                for batch in held.pop(partition):
+                    yield batch
+
+    def _cursor(self, partition: int) -> Cursor:
+        offsets, token = self.offsets[partition], Token(self.token)
+        return Cursor(self.topic, partition, offsets.start, offsets.stop, token=token, topic_id=self.topic_id)
 
 
 def _pieces(batch: RecordBatch, max_rows: int) -> list[RecordBatch]:

@@ -215,14 +215,19 @@ class AsyncConsumer(Surface, Generic[K, V]):
                 await self._assign_topics()
             self._started = True
 
-    def _start_at(self, cursor: AnyCursor, preferred_node: str) -> None:
-        """Begin fetching a range that a scan has already resolved."""
+    def _start_at(self, cursors: Sequence[AnyCursor], preferred_node: str) -> None:
+        """Replace the assignment with ranges that a scan has already resolved."""
         self._check_open()
         self._reading.replicas.prefer(preferred_node)
-        self._core.add(cursor)
-        self._core.start(cursor.topic_partition)
+        new = {cursor.topic_partition: cursor for cursor in cursors}
+        self._core.assign(new, new)
         self._reading.run_effects()
         self._started = True
+
+    def _unassign(self, partitions: Sequence[TopicPartition]) -> None:
+        """Stop fetching some of a scan's ranges."""
+        self._core.revoke(partitions)
+        self._reading.run_effects()
 
     async def _assign_topics(self) -> None:
         await self._reading.assign_topics([each for each in self._topics if isinstance(each, str)])
