@@ -101,7 +101,10 @@ class Locator:
         else:  # no offset depends on the replica, so only the topics must be found
             fields = {"after": [self._connection.session, known]}
         request = service_pb2.ListOffsetsRequest(topic=next(iter(topics)), bounds_of=topics, **fields)
-        response = await self._connection.call(request, node=node, deadline=deadline)
+        try:
+            response = await self._connection.call(request, node=node, deadline=deadline, suggesting=False)
+        except errors.UnknownTopic:  # an older node may only lag, so the topics' descriptions decide
+            return {}, NO_TOKEN
         token = Token(response.token)
         for each in response.bounds:
             self._connection.topics.found(each.topic, each.topic_id, len(each.end_offsets), token)

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import QuorumlogError
@@ -20,6 +21,9 @@ from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import readable_encodings
 from quorumlog.proto.tasks import spawn
 from quorumlog.proto.token import Token
+
+# While responses arrive, the credit is renewed this often. nginx resets a stream after 60 s without requests.
+_RENEW_S: Final = 25.0
 
 
 class _Opened(NamedTuple):
@@ -52,6 +56,7 @@ class FetchStream:
         self._on_failed = on_failed
         self._stream: ProduceStream | None = None  # while one is open
         self._is_writing = False  # a request waits to be sent, and no later one may overtake it
+        self._renew_at_s = time.monotonic() + _RENEW_S
         self._has_news = asyncio.Event()
         self._has_progressed = False  # since the last failure
 
@@ -187,6 +192,9 @@ class FetchStream:
         if self.ends is not None and response.HasField("ends"):
             self.ends.arrived(response.ends)
         self._fetching.changed()
+        if (now_s := time.monotonic()) >= self._renew_at_s:
+            self._renew_at_s = now_s + _RENEW_S
+            self.state.is_credit_due = True
         self.notify()
 
     def _take_runs(self, target: Target, response: service_pb2.FetchStreamResponse) -> None:

@@ -25,6 +25,7 @@ class StreamState:
     def __init__(self, buffer_bytes: int) -> None:
         self.cursors: dict[tuple[str, int], Cursor] = {}  # by topic and partition
         self.charged_bytes = 0  # as of the last response
+        self.is_credit_due = False  # even if it has hardly changed
         self._buffer_bytes = buffer_bytes
         self._added_by: dict[tuple[str, int], int] = {}
         self._number = 0  # of the last request
@@ -66,7 +67,7 @@ class StreamState:
 
     def has_news(self, free_bytes: int) -> bool:
         """Return whether a request is due."""
-        if self.has_changes:
+        if self.has_changes or self.is_credit_due:
             return True
         return abs(self.charged_bytes + free_bytes - self._credit_bytes) > self._buffer_bytes // _CREDIT_SHARE
 
@@ -81,6 +82,7 @@ class StreamState:
     def next_request(self, free_bytes: int) -> tuple[service_pb2.FetchStreamRequest, Token]:
         """Return a request with all changes, and the token that the added partitions need."""
         self._number += 1
+        self.is_credit_due = False
         self._credit_bytes = self.charged_bytes + free_bytes
         added, removed = self._to_add.values(), self._to_remove
         self._to_add, self._to_remove = {}, {}
