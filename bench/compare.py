@@ -226,14 +226,14 @@ async def compare(base: str, rounds: int, only: list[str]) -> dict[str, float]:
         await _measure(pythons, range(first, last + 1), only, rates)
         print(f"round {last} of {rounds}", file=sys.stderr, flush=True)
     ratios = {}
-    print(f"{'case':<16}{'base/s':>12}{'this/s':>12}{'ratio':>8}   quartiles")
+    print(f"{'case':<20}{'base/s':>12}{'this/s':>12}{'ratio':>8}   quartiles")
     for case, found in rates.items():
         each = [this / other for this, other in zip(found["this"], found["base"], strict=True)]
         ratios[case] = round(statistics.median(each), 3)
         low, _, high = statistics.quantiles(each, n=4)
         medians = {name: statistics.median(each) for name, each in found.items()}
         print(
-            f"{case:<16}{medians['base']:>12,.0f}{medians['this']:>12,.0f}{ratios[case]:>8.3f}"
+            f"{case:<20}{medians['base']:>12,.0f}{medians['this']:>12,.0f}{ratios[case]:>8.3f}"
             f"   {low:.3f} to {high:.3f}"
         )
     return ratios

@@ -10,6 +10,7 @@ It uses only the public API of the client, so that it runs on old and new commit
 from __future__ import annotations
 
 import asyncio
+import random
 import statistics
 import sys
 import tempfile
@@ -17,6 +18,7 @@ import time
 import uuid
 from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
+from functools import partial
 from typing import Any
 
 import uvloop
@@ -27,6 +29,7 @@ from quorumlog.client import AsyncClient, AsyncConsumer, AsyncProducer
 VALUE = bytes(100)
 AWAITED = 200
 CONCURRENT, SENDS_EACH = 64, 20
+KEYED_EACH = 280
 PIPELINED = 200_000
 SINGLY = 20_000
 JOBS, WORKERS = 10_000, 64
@@ -163,6 +166,56 @@ class UsualWork:
         return count
 
 
+class KeyedWork:
+    """Cases for records with random keys over many partitions. Each writes its topics on its first run."""
+
+    def __init__(self, client: AsyncClient, producer: AsyncProducer[bytes, bytes], work: UsualWork) -> None:
+        self._client, self._producer, self._work = client, producer, work
+        self._written: set[str] = set()
+        self.cases: dict[str, Callable[[], Awaitable[int]]] = {}
+        for count in 1, 100, 1000:
+            self.cases[f"keyed-replay-{count}"] = partial(self._replay, [f"keyed-{count}"], count, KEYED_EACH)
+            self.cases[f"keyed-first-{count}"] = partial(self._replay, [f"few-{count}"], count, 1)
+            self.cases[f"keyed-tail-{count}"] = partial(self._tail, f"tail-{count}", count)
+        topics = [f"topics-{number}" for number in range(100)]
+        self.cases["keyed-topics-100"] = partial(self._replay, topics, 1, KEYED_EACH)
+
+    async def _write(self, topics: list[str], sends_each: int) -> None:
+        async def one() -> None:
+            for _ in range(sends_each):
+                await self._producer.send(random.choice(topics), VALUE, key=random.randbytes(8))
+
+        await asyncio.gather(*(one() for _ in range(CONCURRENT)))
+
+    async def _replay(self, topics: list[str], partitions: int, sends_each: int) -> int:
+        if topics[0] not in self._written:
+            self._written.add(topics[0])
+            for topic in topics:
+                await self._client.ensure_topic(topic, partitions)
+            await self._write(topics, sends_each)
+        self._work.began_s, count = time.perf_counter(), 0
+        async with self._client.consumer(*topics, end="latest") as consumer:
+            async for _ in consumer:
+                count += 1
+        return count
+
+    async def _tail(self, topic: str, partitions: int) -> int:
+        """Write with 64 coroutines while a consumer follows."""
+        await self._client.ensure_topic(topic, partitions)
+        async with self._client.consumer(topic, start="latest") as consumer:
+            await self._write([topic], 1)
+            for _ in range(CONCURRENT):
+                await consumer.getone()
+            self._work.began_s = time.perf_counter()
+            writing = asyncio.create_task(self._write([topic], SENDS_EACH))
+            for _ in range(CONCURRENT * SENDS_EACH):
+                await consumer.getone()
+            await writing
+            elapsed_s = time.perf_counter() - self._work.began_s
+        self._work.began_s = time.perf_counter() - elapsed_s  # without the close
+        return CONCURRENT * SENDS_EACH
+
+
 class KafkaWork:
     """Cases for confluent-kafka without transactions: idempotent writes, and its default `read_committed`."""
 
@@ -249,6 +302,7 @@ async def main(addresses: str, kafka_addresses: str) -> None:
         async with client.producer() as producer:
             await producer.send_many("consumed", [VALUE] * PIPELINED)
             work = UsualWork(client, producer)
+            work.cases |= KeyedWork(client, producer, work).cases
             if kafka_addresses:
                 work.cases |= KafkaWork(kafka_addresses, work).cases
             print(" ".join(work.cases), flush=True)

@@ -36,12 +36,25 @@ async def _quorumlog(addresses: Sequence[str], target: str) -> AsyncIterator[Rea
 
 
 @asynccontextmanager
-async def _nats(addresses: Sequence[str], target: str) -> AsyncIterator[Read]:
+async def _member(addresses: Sequence[str], target: str) -> AsyncIterator[Read]:
+    """Read a topic as the only member of a group."""
+    async with AsyncClient(list(addresses)) as client, client.consumer(target, group=target) as consumer:
+        while not await consumer.assignment():
+            await consumer.getmany(100)
+
+        async def read() -> bytes | None:
+            return (await consumer.getone()).value
+
+        yield read
+
+
+@asynccontextmanager
+async def _nats(addresses: Sequence[str], target: str, suffix: str = "") -> AsyncIterator[Read]:
     """Read a stream by a push consumer, which needs no requests. Each reader uses the next server."""
     async with connected(rotated(addresses, next(_numbers))) as stream:
         config = api.ConsumerConfig(ack_policy=api.AckPolicy.NONE, deliver_policy=api.DeliverPolicy.NEW)
         arrived: asyncio.Queue[Msg] = asyncio.Queue()  # next_msg() would start a task for each message
-        await stream.subscribe(target, stream=target, config=config, cb=arrived.put, manual_ack=True)
+        await stream.subscribe(target + suffix, stream=target, config=config, cb=arrived.put, manual_ack=True)
 
         async def read() -> bytes:
             return (await arrived.get()).data
@@ -64,3 +77,8 @@ def rotated(addresses: Sequence[str], turn: int) -> list[str]:
 def reader(kind: str, addresses: Sequence[str], target: str) -> AbstractAsyncContextManager[Read]:
     """Open connections; return a function that reads the next record."""
     return _READERS[kind](addresses, target)
+
+
+def keyed_reader(kind: str, addresses: Sequence[str], target: str) -> AbstractAsyncContextManager[Read]:
+    """Like `reader`, for a topic of many partitions or a stream of many subjects."""
+    return _nats(addresses, target, ".*") if kind == "nats" else _member(addresses, target)

@@ -17,5 +17,5 @@ def age_s(payload: bytes | None) -> float:
     """Return the time since a payload should have been sent."""
     now_s = time.perf_counter()
     assert payload is not None
-    time_s: float = _STAMP.unpack(payload)[0]
+    time_s: float = _STAMP.unpack_from(payload)[0]
     return now_s - time_s

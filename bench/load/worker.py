@@ -2,13 +2,14 @@
 
 JOB      {"job": "write", "kind", "addresses", "target", "connections"}; optional: "traces", "tls"
          {"job": "tail", "kind", "addresses", "target", "consumers"}
+         {"job": "follow", "kind", "addresses", "target"}: reads keyed records, as a member of a group
          {"job": "jobs", "kind", "addresses", "target"}
          {"job": "member", "addresses", "target", "group"}: it reads on, until it is killed
          {"job": "flood", "addresses", "target"}: sends records of one or two bytes
          {"job": "join", "addresses", "target"}: joins a new group, and leaves it
 -> {}    all clients are connected
 order    write: {"count", "most_s"} for each connection, one write at a time
-         tail: {"count"}, records for each consumer
+         tail, follow: {"count"}, records for each consumer
          jobs: {"count"}, of this process; connections are part of the work; times_s: when the last one ended
          flood: {"count"}, records
          join: {"group", "count"}, partitions to wait for
@@ -28,7 +29,7 @@ from typing import Any, TypeAlias
 import uvloop
 
 from bench.load.doers import DOERS
-from bench.load.readers import Read, reader
+from bench.load.readers import Read, keyed_reader, reader
 from bench.load.stamps import age_s
 from bench.load.tracing import sampling
 from bench.load.writers import Write, writer
@@ -75,6 +76,12 @@ async def _reading(job: dict[str, Any]) -> AsyncIterator[Work]:
             return [each for some in times for each in some]
 
         yield work
+
+
+@asynccontextmanager
+async def _following(job: dict[str, Any]) -> AsyncIterator[Work]:
+    async with keyed_reader(job["kind"], job["addresses"], job["target"]) as read:
+        yield lambda order: _ages_s(read, order["count"])
 
 
 async def _ages_s(read: Read, count: int) -> list[float]:
@@ -138,6 +145,7 @@ async def _joining(job: dict[str, Any]) -> AsyncIterator[Work]:
 _JOBS = {
     "write": _writing,
     "tail": _reading,
+    "follow": _following,
     "jobs": _doing,
     "member": _belonging,
     "flood": _flooding,

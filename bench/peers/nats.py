@@ -153,12 +153,15 @@ class NatsCluster:
         leader = await self.leader()
         return [self._addresses[name] for name in sorted(self._addresses, key=lambda name: name != leader)]
 
-    async def target(self, *, atomic: bool = False) -> str:
-        """Create a stream, wait for its leader, and return its subject. Clients may read from any replica."""
+    async def target(self, *, atomic: bool = False, keyed: bool = False) -> str:
+        """Create a stream, wait for its leader, and return its subject. Clients may read from any replica.
+
+        A `keyed` stream has the subjects below that one instead.
+        """
         name = f"bench-{next(_numbers)}"
         config = api.StreamConfig(
             name=name,
-            subjects=[name],
+            subjects=[f"{name}.*" if keyed else name],
             num_replicas=self._count,
             storage=api.StorageType.FILE,
             allow_direct=True,
