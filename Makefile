@@ -26,7 +26,7 @@ help:
 	@echo '                                  mutants and sick-nodes'
 	@echo 'make simulate [SEEDS=100] [FROM=K] [NODES=3|5] [SECONDS=30] [MIX=name] [TRACE=seed]'
 	@echo '                                  inject random faults on a simulated clock, network and disk'
-	@echo 'make chaos [MINUTES=2] [SEED=K] [ON=compose|processes] [ONLY=fault,...] [KILLS=N]'
+	@echo 'make chaos [MINUTES=2] [SEED=K] [ON=compose|processes] [ONLY=fault,...] [KILLS=N] [PARTITIONS=2]'
 	@echo '                                  inject faults into a real cluster under load'
 	@echo 'make bench [ONLY=case,...] [PEERS=etcd,nats] [REPEATS=5] [GIB=0.5] [CLIENTS=600] [PUBLISH=1]'
 	@echo '                                  measure speed beside peers; ONLY=soak [MINUTES=60] looks for leaks'
@@ -81,7 +81,7 @@ simulate: setup
 
 chaos: setup
 	@$(EXPLORE) --only chaos $(call option,cases,ONLY) $(call option,seed,SEED) $(call option,on,ON) \
-		$(call option,kills,KILLS)
+		$(call option,kills,KILLS) $(call option,partitions,PARTITIONS)
 
 # Benchmarks on real processes; the results are in var/bench.json. PUBLISH=1 measures the cases of
 # docs/reference/performance.md instead, and updates that page and the README.

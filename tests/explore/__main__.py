@@ -61,6 +61,7 @@ def parse(arguments):
     add("--stop", action="store_true", help="simulation: stop at the first violation")
     add("--on", choices=("compose", "processes"), help="chaos (default: compose, if Docker is running)")
     add("--kills", type=positive(int), default=0, help="chaos: measure failover over this many leader kills")
+    add("--partitions", type=positive(int), default=2, help="chaos: of the topic that most records go to")
     add("--by", choices=("tests", "runs"), help="mutants: judge only by tests, or only by simulated runs")
     given = vars(parser.parse_args(arguments))
     kinds = given.pop("only")

@@ -21,6 +21,7 @@ class Options:
     stop: bool = False
     on: str | None = None
     kills: int = 0
+    partitions: int = 2
     by: str | None = None
     began_s: float = field(default_factory=time.monotonic)
 

@@ -35,6 +35,8 @@ def explore(options):
         directory / "nodes", seed, options.on, tiers=tiers, memory_bytes=memory_bytes, proxied=proxied
     ) as target:
         again = f"make chaos MINUTES={options.minutes:g} SEED={seed} ON={target.name}"
+        if options.partitions != 2:
+            again += f" PARTITIONS={options.partitions}"
         if options.cases:
             again += f" ONLY={','.join(options.cases)}"
             target.kinds = options.chosen(target.kinds)
@@ -45,7 +47,9 @@ def explore(options):
             print(*slow, sep="\n", file=sys.stderr)
         else:
             _introduce(target, again)
-            report = Run(target, Options(seed, options.minutes * 60), directory)()
+            report = Run(
+                target, Options(seed, options.minutes * 60, partitions=options.partitions), directory
+            )()
     return _conclude(report, directory, {**more, "on": target.name}, again)
 
 

@@ -34,8 +34,7 @@ from tests.explore.chaos.target import Target
 from tests.support.replica import Replica
 from tests.support.waiting import UNIT_S, eventually
 
-TOPICS: Final = {"chaos-probe": 1, "chaos-many": 2, "chaos-few": 1}
-PLACES: Final[list[Place]] = [(topic, number) for topic, count in TOPICS.items() for number in range(count)]
+MANY: Final = "chaos-many"
 PROBE: Final = "probe"
 LITTER: Final = "chaos-litter"
 TRANSACTIONAL_IDS: Final = "librdkafka", "delayed"
@@ -56,6 +55,16 @@ class Options:
     hold_s_max: float = plan.HOLD_S_MAX
     quiet_s_max: float = plan.PAUSE_S_MAX
     load: float = 1.0  # scales the rates of the clients
+    partitions: int = 2  # of the topic MANY
+
+    @property
+    def topics(self) -> dict[str, int]:
+        """The topics of the producers, with their numbers of partitions."""
+        return {"chaos-probe": 1, MANY: self.partitions, "chaos-few": 1}
+
+    @property
+    def places(self) -> list[Place]:
+        return [(topic, number) for topic, count in self.topics.items() for number in range(count)]
 
 
 @dataclass(slots=True)
@@ -122,7 +131,8 @@ def roles(load: float, *, is_tiered: bool = False) -> list[list[dict[str, Any]]]
         [
             consumer("from-leader", 1, "leader", "committed"),
             consumer("from-n1", 2, "n1", "committed"),
-            consumer("from-any", 3, "", "session"),
+            consumer("from-any", -1, "", "session"),
+            {"role": "consume-topic", "name": "whole", "topic": MANY, "reopen_s": 15.0},
             consumer("probe-from-any", 0, "", "session"),
             *([rereader] if is_tiered else []),
         ],
@@ -191,7 +201,7 @@ class Load:
             config = {
                 "servers": dict(target.load_servers or target.servers),
                 "kafka": dict(target.kafka),
-                "places": PLACES if number else PLACES[:1],
+                "places": options.places if number else options.places[:1],
                 "finish_s": FINISH_S * UNIT_S,
                 "seed": options.seed * 100 + number,
                 "roles": ones,
@@ -291,7 +301,7 @@ class Run:
             raise
 
     def _run(self) -> Report:
-        create_topics(self._target)
+        create_topics(self._target, self._options.topics)
         with Load(self._directory, self._target, self._options) as self._load:
             try:
                 self._load.wait_until_started()
@@ -305,7 +315,9 @@ class Run:
         self._target.wait_for_leader(units=60)
         self._problems += teams.check(self._target.servers.values())
         problems, remote_bytes = (
-            store.check(self._target.servers.values(), TOPICS) if self._target.store else ([], 0)
+            store.check(self._target.servers.values(), self._options.topics)
+            if self._target.store
+            else ([], 0)
         )
         self._problems += problems
         self._history.held = list(self._read_all(paths))
@@ -435,14 +447,14 @@ class Run:
         newest = max(status.commit_index for status in statuses if status is not None)
         self._target.observer.wait_until_applied(newest, self._target.nodes, units=60)
         for node in self._target.nodes:
-            for topic, partition in PLACES:
+            for topic, partition in self._options.places:
                 yield held(self._target.replica(node), node, topic, partition, newest)
 
     def _read_as_kafka(self) -> None:
         servers = list(self._target.kafka.values())
         ends = {one.place: sum(run.count for run in one.runs) for one in self._history.held}
         self._history.held += kafka_clients.held(servers, ends)
-        self._problems += kafka_clients.group_problems(servers, PLACES, self._history.reads)
+        self._problems += kafka_clients.group_problems(servers, self._options.places, self._history.reads)
 
     async def _audit_transactions(self) -> None:
         target, history = self._target, self._history
@@ -494,17 +506,17 @@ class Stuck(AssertionError):
     """Writes do not resume though every fault was undone."""
 
 
-def create_topics(target: Target) -> None:
+def create_topics(target: Target, topics: dict[str, int]) -> None:
     """Create what the clients use, and wait until every node knows it."""
     leader = target.wait_for_leader()
     compaction.create_topics(target.servers.values())
     asyncio.run(_create_transactional_topics(target))
     created = [
-        target.replica(leader).create_topic(topic, count) for topic, count in (TOPICS | teams.TOPICS).items()
+        target.replica(leader).create_topic(topic, count) for topic, count in (topics | teams.TOPICS).items()
     ]
     target.observer.wait_until_applied(max(created), target.nodes)
     if target.store is not None:
-        target.store.tier(target.servers.values(), TOPICS)
+        target.store.tier(target.servers.values(), topics)
 
 
 async def _create_transactional_topics(target: Target) -> None:

@@ -261,6 +261,31 @@ async def consume(worker: Worker, role: dict[str, Any]) -> None:
                 await worker.pause(0.3)
 
 
+async def consume_topic(worker: Worker, role: dict[str, Any]) -> None:
+    """One consumer of all partitions of a topic. Each pass replays it from the start, and then follows it."""
+    topic = role["topic"]
+    async with worker.client() as client:
+        while not worker.stopping.is_set():
+            name = f"{role['name']}-{time.monotonic():.3f}"
+            try:
+                async with client.consumer(topic) as consumer:
+                    until_s = time.monotonic() + role["reopen_s"]
+                    while time.monotonic() < until_s and not worker.stopping.is_set():
+                        began_s, found = time.monotonic(), {}
+                        for record in await consumer.getmany(200, max_records=2000):
+                            found.setdefault(record.partition, []).append((record.offset, record.value))
+                        for partition, records in found.items():
+                            when = began_s, time.monotonic()
+                            stream = f"{name}/{partition}"
+                            worker.note(
+                                Read(name, "", topic, partition, *when, runs_of(records), stream=stream)
+                            )
+                        await asyncio.sleep(0)  # a replay must not stop the other roles of this process
+            except QuorumlogError as error:
+                _complain(name, error)
+                await worker.pause(0.3)
+
+
 async def _node(client: AsyncClient, wanted: str) -> str:
     if wanted != "leader":
         return wanted
@@ -473,6 +498,7 @@ ROLES: dict[str, Callable[[Worker, dict[str, Any]], Awaitable[None]]] = {
     "produce": produce,
     "probe": probe,
     "consume": consume,
+    "consume-topic": consume_topic,
     "read": read,
     "plain-grpc": plain_grpc.work,
     "ship": shipper.work,
