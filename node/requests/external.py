@@ -22,6 +22,7 @@ from quorumlog.raft.consensus import Consensus
 RESPONSES_WITH_FAILURES: Final[dict[Method, type[Message]]] = {
     Method.PRODUCE: service_pb2.ProduceResponse,
     Method.PRODUCE_STREAM: service_pb2.ProduceResponse,
+    Method.FETCH_STREAM: service_pb2.FetchStreamResponse,
     Method.JOIN_GROUP: service_pb2.GroupMessage,
 }
 
