@@ -90,13 +90,14 @@ class Locator:
     async def _bounds(
         self, topics: Collection[str], deadline: Deadline
     ) -> tuple[dict[str, service_pb2.TopicBounds], Token]:
-        """Return the offset ranges of these topics, and the replica's token. An older node returns none."""
-        known = NO_TOKEN
-        if self._options.consistency != "committed":  # else whatever the replica has, also of the topics
+        """Return these topics' offset ranges, and the token for reading them. An older node has no ranges."""
+        known, is_committed = NO_TOKEN, self._options.consistency == "committed"
+        if not is_committed:  # else whatever the replica has, also of the topics
             known = reduce(Token.merged, map(self._connection.topics.described_at, topics), known)
         fields = self.freshness(known)
         node: Node = ""
-        if self._start.offset is None or self._options.end is not None or self._options.reverse:
+        needs_replica = self._start.offset is None or self._options.end is not None or self._options.reverse
+        if needs_replica:
             node = await self._replicas.node(deadline)
         else:  # no offset depends on the replica, so only the topics must be found
             fields = {"after": [self._connection.session, known]}
@@ -108,6 +109,8 @@ class Locator:
         token = Token(response.token)
         for each in response.bounds:
             self._connection.topics.found(each.topic, each.topic_id, len(each.end_offsets), token)
+        if is_committed and not needs_replica:  # the replica need not catch up with the node that responded
+            token = NO_TOKEN
         return {each.topic: each for each in response.bounds}, token
 
     async def _cursors_of(
