@@ -26,6 +26,7 @@ from grpc_status import rpc_status
 from quorumlog.local.addresses import free_ports
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2, service_pb2_grpc
 from quorumlog.proto.batch import BatchError, check_batch_header
+from quorumlog.proto.protocol import FETCHED_BATCH_BYTES, FETCHED_PARTITION_BYTES
 from tests.support.fake_wire import FakeWire, WireContext
 from tests.support.tokens import raft_index_of, token_of
 
@@ -124,6 +125,7 @@ class FakeCluster:
     def __init__(self, *, has_wire: bool = False) -> None:
         """`has_wire`: nodes announce the fast wire as well."""
         self.has_wire = has_wire
+        self.is_older = False  # its nodes are before 0.7.0: they have no FetchStream, and ignore `bounds_of`
         self.topics: dict[str, list[Partition]] = {}
         self.topic_ids: dict[str, int] = {}
         self.producers: dict[int, int] = {}  # id -> epoch
@@ -213,6 +215,7 @@ class FakeNode:
         self.node_id = node_id
         self.address = ""
         self.faults: deque[Fault] = deque()
+        # On a fetch stream, DATA_LOSS fails one partition, and any other fault ends the stream.
         self.fetch_faults: deque[Refused] = deque()
         self.fetches: list[int] = []  # offsets that were asked for one by one
         self.requests = 0  # produce requests that arrived
@@ -413,6 +416,14 @@ class _Log(service_pb2_grpc.LogServicer):
             for query in request.queries:
                 partition = self._cluster.partition(request.topic, query.partition, request.topic_id)
                 response.answers.add(partition=query.partition, offset=_offset(partition, query))
+            for topic in () if self._cluster.is_older else request.bounds_of:
+                self._cluster.partition(topic, 0)
+                response.bounds.add(
+                    topic=topic,
+                    topic_id=self._cluster.topic_ids[topic],
+                    start_offsets=[each.start_offset for each in self._cluster.topics[topic]],
+                    end_offsets=[each.next_offset for each in self._cluster.topics[topic]],
+                )
         except Refused as refused:
             await _abort(context, refused)
         return response
@@ -426,7 +437,7 @@ class _Log(service_pb2_grpc.LogServicer):
             partition = self._cluster.partition(request.topic, request.partition, request.topic_id)
             _check_offset(partition, request.offset)
             limit = min(self._node.fetch_limit, request.max_bytes)
-            return self._answer(partition, _batches_from(partition, request.offset, limit))
+            return _answer(self._cluster, partition, _batches_from(partition, request.offset, limit))
         except Refused as refused:
             await _abort(context, refused)
 
@@ -459,24 +470,117 @@ class _Log(service_pb2_grpc.LogServicer):
                     await changed.wait()
                     continue
                 offset = batches[-1].base_offset + batches[-1].header.span
-                yield self._answer(partition, batches)
+                yield _answer(self._cluster, partition, batches)
         except Refused as refused:
             await _abort(context, refused)
 
-    def _answer(self, partition: Partition, batches: Sequence[Stored]) -> service_pb2.FetchResponse:
-        response = service_pb2.FetchResponse(
-            high_watermark=partition.next_offset,
-            start_offset=partition.start_offset,
-            token=token_of(self._cluster.raft_index),
-        )
-        for stored in batches:
-            response.batches.add(
-                base_offset=stored.base_offset,
-                append_time_ms=stored.append_time_ms,
-                header=stored.header,
-                body=stored.body,
+    async def FetchStream(self, requests: AsyncIterator[Any], context: Any) -> AsyncIterator[Any]:
+        if self._cluster.is_older:
+            if isinstance(context, WireContext):
+                context.refuse(Refused("UNSUPPORTED", grpc.StatusCode.UNIMPLEMENTED))
+            await context.abort(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
+        stream = _FetchStream(self._node)
+        self._node.streams += 1
+        receiving = asyncio.create_task(stream.receive(requests))
+        try:
+            await stream.opened()
+            await context.send_initial_metadata((("x-accepted", "1"),))
+            while True:
+                yield await stream.next_response()
+        except Refused as refused:
+            await _abort(context, refused)
+        finally:
+            self._node.streams -= 1
+            if not receiving.cancel() and not receiving.cancelled():
+                receiving.exception()  # the call has ended, so nobody needs it
+
+
+@dataclass
+class _Position:
+    """Where a fetch stream reads a partition."""
+
+    topic_id: int
+    offset: int
+    end: int  # 0: none
+
+
+class _FetchStream:
+    """One FetchStream call. Each response has one partition, and the partitions take turns."""
+
+    def __init__(self, node: FakeNode) -> None:
+        self._node = node
+        self._cluster = node.cluster
+        self._first: Any = None
+        self._last: Any = None
+        self._positions: dict[tuple[str, int], _Position] = {}  # in the order of their turns
+        self._charged_bytes = 0
+
+    async def receive(self, requests: AsyncIterator[Any]) -> None:
+        """Apply each request as it arrives."""
+        async for request in requests:
+            self._first, self._last = self._first or request, request
+            for removed in request.remove:
+                for number in removed.partitions:
+                    self._positions.pop((removed.topic, number), None)
+            if request.add:
+                self._node.asked_for(request)
+            for added in request.add:
+                ends = added.ends or [0] * len(added.partitions)
+                for number, offset, end in zip(added.partitions, added.offsets, ends, strict=True):
+                    self._positions[added.topic, number] = _Position(added.topic_id, offset, end)
+            self._cluster.tell()
+
+    async def opened(self) -> None:
+        """Wait for the first request. Raises Refused."""
+        if self._node.stalled:
+            await asyncio.Event().wait()
+        while self._first is None:
+            await self._cluster.changed.wait()
+        self._check_faults()
+
+    async def next_response(self) -> service_pb2.FetchStreamResponse:
+        """Wait for a partition's failure, or for batches and the credit for them. Raises Refused."""
+        while True:
+            self._check_faults()
+            for key in () if self._node.stalled else list(self._positions):
+                if (response := self._turn(*key)) is not None:
+                    response.request_number, response.charged_bytes = self._last.number, self._charged_bytes
+                    response.token = token_of(self._cluster.raft_index)
+                    return response
+            await self._cluster.changed.wait()
+
+    def _check_faults(self) -> None:
+        faults = self._node.fetch_faults
+        if faults and faults[0].code is not grpc.StatusCode.DATA_LOSS:
+            raise faults.popleft()
+
+    def _turn(self, topic: str, number: int) -> service_pb2.FetchStreamResponse | None:
+        position = self._positions.pop((topic, number))
+        try:
+            if self._node.fetch_faults:
+                raise self._node.fetch_faults.popleft()
+            partition = self._cluster.partition(topic, number, position.topic_id)
+            _check_offset(partition, position.offset)
+        except Refused as refused:
+            failure = service_pb2.PartitionFailure(
+                topic=topic, partitions=[number], failure=refused.failure()
             )
-        return response
+            return service_pb2.FetchStreamResponse(failures=[failure])
+        left_bytes = self._last.credit_bytes - self._charged_bytes
+        limit = min(self._node.fetch_limit, self._first.max_bytes, left_bytes)
+        batches = _batches_from(partition, position.offset, limit) if left_bytes > 0 else []
+        if batches:
+            position.offset = batches[-1].base_offset + batches[-1].header.span
+        if not 0 < position.end <= position.offset:
+            self._positions[topic, number] = position
+        if not batches:
+            return None
+        self._charged_bytes += FETCHED_PARTITION_BYTES
+        self._charged_bytes += sum(FETCHED_BATCH_BYTES + len(each.body) for each in batches)
+        fetched = _answer(self._cluster, partition, batches)
+        return service_pb2.FetchStreamResponse(
+            fetches=[service_pb2.PartitionFetch(topic=topic, partition=number, response=fetched)]
+        )
 
 
 class _Topics(service_pb2_grpc.TopicsServicer):
@@ -638,6 +742,24 @@ class _Cluster(service_pb2_grpc.ClusterServicer):
         self._node.cluster.raft_index += 1
         self._node.cluster.sync_policy = entry_pb2.SyncPolicy.Value(f"SYNC_{request.value.upper()}")
         return service_pb2.SetSettingResponse(token=token_of(self._node.cluster.raft_index))
+
+
+def _answer(
+    cluster: FakeCluster, partition: Partition, batches: Sequence[Stored]
+) -> service_pb2.FetchResponse:
+    response = service_pb2.FetchResponse(
+        high_watermark=partition.next_offset,
+        start_offset=partition.start_offset,
+        token=token_of(cluster.raft_index),
+    )
+    for stored in batches:
+        response.batches.add(
+            base_offset=stored.base_offset,
+            append_time_ms=stored.append_time_ms,
+            header=stored.header,
+            body=stored.body,
+        )
+    return response
 
 
 def _check_offset(partition: Partition, offset: int) -> None:

@@ -18,7 +18,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final
 
 from quorumlog.client.connection import connection, discovery, stale_reads, targets, topics
-from quorumlog.client.consumer.fetching import reader, replica_choice
+from quorumlog.client.consumer.fetching import attempts, reader, replica_choice
 from quorumlog.client.consumer.group import membership, stream
 from quorumlog.client.producer import producer as producer_module
 from quorumlog.client.producer import sender
@@ -230,7 +230,7 @@ def install() -> None:
     keyring.urandom = lambda size: randomness.randbytes(size)  # type: ignore[attr-defined]
     transport_module.random = randomness  # type: ignore[assignment]
     engine_module.install_time(monotonic, randomness)
-    in_groups = reader, replica_choice, membership, stream, queue_jobs, job_sender
+    in_groups = attempts, reader, replica_choice, membership, stream, queue_jobs, job_sender
     producing = producer_module, sender
     connecting = connection, discovery, stale_reads, targets, topics
     for module in (*connecting, outbox, transaction, *in_groups, *producing):

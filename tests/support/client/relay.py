@@ -61,7 +61,7 @@ class Relay:
 
     def __getattr__(self, name: str) -> Any:
         """Return the servicer method `name`."""
-        if name in ("ProduceStream", "Join"):
+        if name in ("ProduceStream", "FetchStream", "Join"):
             return partial(self._both_ways, name)
         return self._consume if name == "Consume" else self._call
 
@@ -89,7 +89,9 @@ class Relay:
             stream.cancel()
 
     async def _both_ways(self, name: str, requests: Any, context: Any) -> Any:
-        stream = self._link.open_join(_LOG) if name == "Join" else self._link.open_produce(_LOG)
+        link = self._link
+        opens = {"ProduceStream": link.open_produce, "FetchStream": link.open_fetch, "Join": link.open_join}
+        stream = opens[name](_LOG)
         responses: asyncio.Queue[tuple[Any, Step | None]] = asyncio.Queue()
         writes: deque[Step | None] = deque()  # that await the log's response
 

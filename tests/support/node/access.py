@@ -70,6 +70,7 @@ MATRIX = {
     "/quorumlog.v1.Log/OpenProducer": {"producer"},
     "/quorumlog.v1.Log/Fetch": {"consumer"},
     "/quorumlog.v1.Log/Consume": {"consumer"},
+    "/quorumlog.v1.Log/FetchStream": {"consumer"},
     "/quorumlog.v1.Log/ListOffsets": {"consumer", "monitor"},
     # The narrow one may for some topics: the service asks.
     "/quorumlog.v1.Topics/CreateTopic": {"admin", "narrow-admin"},
