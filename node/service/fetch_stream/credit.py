@@ -41,6 +41,14 @@ class Credit:
         """Whether there is more credit than the reserve."""
         return self.granted_bytes - self.charged_bytes > self._reserve_bytes
 
+    def grant(self, credit_bytes: int) -> None:
+        """Take a request's credit. If it is ample, the partitions that have caught up are quiet again."""
+        self.granted_bytes = credit_bytes
+        if self._drawn and self.is_ample:
+            for position in self._drawn:
+                position.is_behind &= position.has_unread
+            self._drawn = {position: 0 for position in self._drawn if position.is_behind}
+
     def allows_backlog(self, partitions: int) -> bool:
         """Return whether a turn for this many partitions is worth its cost, which is mostly per partition."""
         worthwhile_bytes = min((partitions - 1) * _WORTHWHILE_BYTES, 2 * self._reserve_bytes)
@@ -56,7 +64,6 @@ class Credit:
         self._turn_bytes = 2 * size
         if self.is_ample:
             size = min(size, self.left_bytes - self._reserve_bytes)
-            self._drawn.clear()
         else:
             size = min(_QUIET_BYTES, self.left_bytes)
         return Limits(

@@ -100,7 +100,7 @@ class FetchStream:
     async def _receive(self) -> None:
         while (raw := await self._call.read()) is not None:
             request = await parse(FetchStreamRequest, raw)
-            self._credit.granted_bytes = request.credit_bytes
+            self._credit.grant(request.credit_bytes)
             if request.add or request.remove:
                 request.require_current = self._currency.require_current
                 admitted = await self._partitions.admit(request)
