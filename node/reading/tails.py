@@ -9,10 +9,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable
+from typing import Final
 from weakref import WeakSet
 
 from quorumlog.node.base.signal import Serve, Signal
 from quorumlog.storage.format.offset_index import PartitionKey
+
+_PRUNE_AT_MIN: Final = 64
 
 
 class Subscription:
@@ -24,14 +27,16 @@ class Subscription:
         self.notify = notify
         self._tails = tails
         self._keys: set[PartitionKey] = set()
+        self._topic_ids: list[int] = []
 
     def add(self, key: PartitionKey) -> None:
         self._keys.add(key)
         self._tails._by_partition.setdefault(key, {})[self] = None
 
     def add_topic(self, topic_id: int) -> None:
-        """Follow all partitions of a topic, also later ones. That ends when this object is dropped."""
-        self._tails._by_topic.setdefault(topic_id, WeakSet()).add(self)
+        """Follow all partitions of a topic, also later ones, until this object is closed or dropped."""
+        self._topic_ids.append(topic_id)
+        self._tails._following(topic_id).add(self)
 
     def discard(self, key: PartitionKey) -> None:
         if key in self._keys:
@@ -52,6 +57,8 @@ class Subscription:
         self._tails._notified.pop(self, None)
         for key in list(self._keys):
             self.discard(key)
+        while self._topic_ids:
+            self._tails._by_topic[self._topic_ids.pop()].discard(self)
 
 
 def _ignore() -> None:
@@ -68,6 +75,7 @@ class Tails:
         self._signals: dict[PartitionKey | int, Signal] = {}  # by partition, or by topic id
         self._by_partition: dict[PartitionKey, dict[Subscription, None]] = {}
         self._by_topic: dict[int, WeakSet[Subscription]] = {}
+        self._prune_at = _PRUNE_AT_MIN  # the size of `_by_topic`
         self._notified: dict[Subscription, None] = {}  # those that have a callback
         self._ended = False
 
@@ -104,6 +112,18 @@ class Tails:
                     touched[subscription] = None
             if not self._by_topic[topic_id]:
                 del self._by_topic[topic_id]
+
+    def _following(self, topic_id: int) -> WeakSet[Subscription]:
+        """Return the subscriptions to a whole topic.
+
+        An append removes its topic's empty set. A deleted topic has no more appends, so this prunes too.
+        """
+        if topic_id not in self._by_topic:
+            if len(self._by_topic) >= self._prune_at:
+                self._by_topic = {key: each for key, each in self._by_topic.items() if each}
+                self._prune_at = max(_PRUNE_AT_MIN, 2 * len(self._by_topic))
+            self._by_topic[topic_id] = WeakSet()
+        return self._by_topic[topic_id]
 
     def end(self) -> None:
         """Wake all readers permanently, so that each sees that the node is stopping."""
