@@ -213,7 +213,8 @@ class OffsetIndexSet:
                     offset_index.rows(topic_id, partition, offset, room, max_rows - count),
                 )
             except CacheMiss:
-                if located and self.loader.reads >= _READS_MAX:
+                # Each index that a lookup has read stays open until the lookup ends.
+                if located and self.loader.reads >= archive.directory.files.cache_limit(_READS_MAX):
                     break
                 raise
             # Each offset index returns at least one batch, but after the first segment that batch must fit.
