@@ -10,9 +10,7 @@ import pytest
 
 from quorumlog.client import AsyncClient
 from quorumlog.client.base import errors
-from quorumlog.client.consumer.cursor import Cursor
-from quorumlog.client.consumer.fetching import reader as fetch_loop
-from quorumlog.client.consumer.fetching.reader import Reader
+from quorumlog.client.consumer.fetching.stream import FetchStream
 from quorumlog.proto import service_pb2
 from tests.support.fake_node import FakeCluster, Refused
 from tests.support.tokens import raft_index_of
@@ -29,6 +27,13 @@ async def fill(client: AsyncClient, count: int, topic: str = "one", first: int =
             await producer.submit(topic, b"%d" % number)
 
 
+@pytest.fixture(params=["current", "older"])
+def either_release(cluster: FakeCluster, request: pytest.FixtureRequest) -> None:
+    """Run a test with the fetch stream, and with the fallback for nodes before 0.7.0."""
+    cluster.is_older = request.param == "older"
+
+
+@pytest.mark.usefixtures("either_release")
 async def test_records_come_in_order_from_the_start_and_then_as_they_are_appended(
     cluster: FakeCluster,
 ) -> None:
@@ -56,6 +61,7 @@ async def test_it_starts_at_the_given_position(cluster: FakeCluster, start: obje
         assert consumer.finished
 
 
+@pytest.mark.usefixtures("either_release")
 async def test_several_partitions_and_topics_are_read_each_in_its_order(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         async with client.producer() as producer:
@@ -123,6 +129,7 @@ async def test_batches_give_columns(cluster: FakeCluster) -> None:
     assert values == [b"%d" % number for number in range(3, 50)]
 
 
+@pytest.mark.usefixtures("either_release")
 async def test_it_goes_on_at_the_next_offset_when_its_node_goes_away(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await fill(client, 100)
@@ -139,6 +146,7 @@ async def test_it_goes_on_at_the_next_offset_when_its_node_goes_away(cluster: Fa
     assert values == [b"%d" % number for number in range(100)]
 
 
+@pytest.mark.usefixtures("either_release")
 async def test_a_replica_with_damaged_data_is_left_for_another(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await fill(client, 10)
@@ -183,7 +191,7 @@ async def test_committed_reads_need_no_token_and_after_passes_the_given_one(clus
         assert stream == (service_pb2.CONSISTENCY_SESSION, raft_index_of(metadata.token))
         cluster.nodes["n2"].consistencies.clear()
         await client.consumer("one", from_node="n2", start=0, consistency="committed").getone()
-        assert cluster.nodes["n2"].consistencies == [(service_pb2.CONSISTENCY_COMMITTED, 0)]
+        assert cluster.nodes["n2"].consistencies[-1] == (service_pb2.CONSISTENCY_COMMITTED, 0)
     async with AsyncClient(addresses(cluster)) as other:
         for after in (metadata, metadata.token, bytes(metadata.token), str(metadata.token)):
             cluster.nodes["n3"].consistencies.clear()
@@ -212,6 +220,7 @@ async def test_linearizable_reads_ask_a_majority_with_every_stream(cluster: Fake
         assert [consistency for consistency, _ in node.consistencies] == [linearizable] * 5
 
 
+@pytest.mark.usefixtures("either_release")
 async def test_the_error_for_a_missing_offset_has_the_range(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await fill(client, 10)
@@ -220,6 +229,7 @@ async def test_the_error_for_a_missing_offset_has_the_range(cluster: FakeCluster
         assert (wrong.value.earliest, wrong.value.latest) == (0, 10)
 
 
+@pytest.mark.usefixtures("either_release")
 async def test_seeking_goes_back_and_forth(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await fill(client, 30)
@@ -233,6 +243,7 @@ async def test_seeking_goes_back_and_forth(cluster: FakeCluster) -> None:
                 await consumer.seek("one", 1, 0)
 
 
+@pytest.mark.usefixtures("either_release")
 async def test_a_slow_consumer_buffers_only_so_much(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         async with client.producer(max_batch_size=100_000) as producer:
@@ -250,6 +261,7 @@ async def test_a_slow_consumer_buffers_only_so_much(cluster: FakeCluster) -> Non
             assert [record.offset for record in await consumer.getmany(1000, 3)] == [1, 2, 3]
 
 
+@pytest.mark.usefixtures("either_release")
 async def test_a_missing_topic_is_an_error(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         with pytest.raises(errors.UnknownTopic, match="does not exist"):
@@ -273,31 +285,20 @@ async def test_closing_wakes_who_waits(cluster: FakeCluster) -> None:
             await waiting
 
 
-async def test_a_stream_without_a_reader_is_closed_and_opened_again(
-    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A user that is slow for a while holds no memory on the node, and loses no record."""
-    monkeypatch.setattr(fetch_loop, "HOLD_STREAM_S", 0.05)
-    opened: list[int] = []
-    follow = Reader._follow
+async def test_a_full_buffer_closes_an_older_nodes_stream_and_loses_no_record(cluster: FakeCluster) -> None:
+    cluster.is_older = True
 
-    async def counted(reader: Reader, cursor: Cursor) -> None:
-        opened.append(cursor.fetched)
-        await follow(reader, cursor)
+    def streams() -> int:
+        return sum(node.streams for node in cluster.nodes.values())
 
-    monkeypatch.setattr(Reader, "_follow", counted)
-    for node in cluster.nodes.values():
-        node.fetch_limit = 1000  # many responses
-    async with AsyncClient(addresses(cluster)) as client:
-        await fill(client, 2000)
-        async with client.consumer("one", max_buffered_bytes=500, max_fetch_bytes=100) as consumer:
-            assert (await consumer.getone()).value == b"0"
-            reader = consumer._reading._readers._tasks["one", 0]
-            await until(lambda: not any(node.streams for node in cluster.nodes.values()))
-            assert not reader.task.done()
-            rest = [(await consumer.getone()).value for _ in range(1999)]
-            assert rest == [b"%d" % number for number in range(1, 2000)]
-            assert len(opened) > 1
+    async with (
+        AsyncClient(addresses(cluster)) as client,
+        client.consumer("one", max_buffered_bytes=500) as consumer,
+    ):
+        await until(streams)
+        await fill(client, 100)
+        await until(lambda: not streams())
+        assert [(await consumer.getone()).offset for _ in range(100)] == list(range(100))
 
 
 async def test_a_reader_that_ends_by_a_bug_raises(
@@ -307,7 +308,7 @@ async def test_a_reader_that_ends_by_a_bug_raises(
         await fill(client, 3)
         consumer = client.consumer("one")
         await consumer.getone()
-        monkeypatch.setattr(Reader, "_follow", None)
+        monkeypatch.setattr(FetchStream, "_take", None)
         await consumer.seek("one", 0, 0)
         async with asyncio.timeout(30 * UNIT_S):
             with pytest.raises(errors.QuorumlogError, match="TypeError") as told:

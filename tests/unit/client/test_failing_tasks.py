@@ -27,6 +27,10 @@ async def consuming(log, **options):
         yield
 
 
+def reading_in_reverse(log):
+    return consuming(log, reverse=True)
+
+
 def in_a_group(log):
     return consuming(log, group="g")
 
@@ -56,7 +60,8 @@ async def following(log):
 PROGRAMS = {
     ClientDuty.PRODUCER_WRITER: producing,
     ClientDuty.PRODUCER_READER: producing,
-    ClientDuty.PARTITION_READER: consuming,
+    ClientDuty.FETCH_STREAM: consuming,
+    ClientDuty.PARTITION_READER: reading_in_reverse,
     ClientDuty.PARTITION_DISCOVERY: consuming,
     ClientDuty.GROUP_STREAM: in_a_group,
     ClientDuty.GROUP_HEARTBEAT: in_a_group,
@@ -68,7 +73,7 @@ PROGRAMS = {
     ClientDuty.TABLE_FOLLOWER: following,
 }
 # These exist only while they have work.
-BRIEF = (ClientDuty.GROUP_REBALANCE, ClientDuty.JOB_OUTCOMES)
+BRIEF = (ClientDuty.PARTITION_READER, ClientDuty.GROUP_REBALANCE, ClientDuty.JOB_OUTCOMES)
 
 
 @pytest.fixture

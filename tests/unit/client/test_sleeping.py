@@ -145,7 +145,7 @@ async def test_a_reader_of_the_leader_asks_the_next_one(cluster: FakeCluster) ->
 
 
 @pytest.mark.long
-async def test_many_partitions_take_turns_at_the_nodes(cluster: FakeCluster) -> None:
+async def test_partitions_that_are_read_alone_take_turns_at_the_nodes(cluster: FakeCluster) -> None:
     """Thousands of requests that begin at once are all late, and would be asked for again, at each node."""
     cluster.create("many", partitions=200)
     async with AsyncClient(addresses(cluster), attempt_timeout_ms=3000) as client:
@@ -154,7 +154,7 @@ async def test_many_partitions_take_turns_at_the_nodes(cluster: FakeCluster) -> 
                 await producer.submit("many", b"value", partition=partition)
         for node in cluster.nodes.values():  # a node that sleeps through the handshake gets no request
             await client.status(node=node.address, local=True)
-        async with client.consumer("many") as consumer:
+        async with client.consumer("many", reverse=True) as consumer:
             for node in cluster.nodes.values():
                 node.asleep = True
                 node.arrived.clear()
@@ -162,7 +162,7 @@ async def test_many_partitions_take_turns_at_the_nodes(cluster: FakeCluster) -> 
             async with asyncio.timeout(20 * UNIT_S):
                 while min(each.count("Fetch") for each in began) < 2:  # noqa: ASYNC110 - no event says it
                     await asyncio.sleep(0.01)
-            assert max(each.count("Fetch") + each.count("Consume") for each in began) == 2
+            assert max(each.count("Fetch") for each in began) == 2
             for node in cluster.nodes.values():
                 node.asleep = False
             read: set[int] = set()
@@ -174,7 +174,7 @@ async def test_many_partitions_take_turns_at_the_nodes(cluster: FakeCluster) -> 
 @pytest.mark.long
 async def test_a_grpc_stream_leaves_a_node_that_answers_only_pings(near: FakeCluster) -> None:
     def streaming() -> list[Any]:
-        return [node for node in near.nodes.values() if "Consume" in node.arrived]
+        return [node for node in near.nodes.values() if "FetchStream" in node.arrived]
 
     async with asyncio.timeout(30 * UNIT_S), AsyncClient(addresses(near)) as client:
         await fill(client, 1)

@@ -355,15 +355,15 @@ async def test_a_record_too_large_for_a_dead_letter_is_named_by_one(log, caplog)
 
 
 async def test_records_that_cannot_be_fetched_now_are_waited_for(log):
-    open_consume, refused = log._link.open_consume, []
+    open_fetch, refused = log._link.open_fetch, []
 
-    def refusing(target, request):
+    def refusing(target):
         if len(refused) < 5:
-            refused.append(request)
+            refused.append(target)
             raise ConnectionFailed("no node answers")
-        return open_consume(target, request)
+        return open_fetch(target)
 
-    log._link.open_consume = refusing
+    log._link.open_fetch = refusing
     await soon(log.process("in", handler=copy, **IDLE))
     assert await results(log) == ALL
 

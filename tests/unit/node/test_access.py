@@ -248,6 +248,29 @@ async def test_grants_end_at_their_topics_wherever_the_call_arrives(
     assert await shop.denied_on("own-a") == set()
 
 
+async def test_a_read_of_many_topics_needs_a_grant_for_each(
+    guarded: tuple[LocalNode, LocalNode], authority: TestAuthority
+) -> None:
+    log = Shop(guarded[0], authority).log
+    bounds = service_pb2.ListOffsetsRequest(topic="own-a", bounds_of=["own-a", "secret"])
+    ends = service_pb2.FetchStreamRequest(ends_of="secret")
+    for call in (
+        log.ListOffsets(bounds, timeout=TIMEOUT_S),
+        log.FetchStream([ends], timeout=TIMEOUT_S).read(),
+    ):
+        with pytest.raises(grpc.aio.AioRpcError) as caught:
+            await call
+        assert caught.value.code() is grpc.StatusCode.PERMISSION_DENIED
+    added = [{"topic": each, "partitions": [0], "offsets": [0]} for each in ("secret", "absent", "own-a")]
+    request = service_pb2.FetchStreamRequest(number=1, add=added, credit_bytes=1 << 20)
+    stream = log.FetchStream([request], timeout=TIMEOUT_S)
+    response = await stream.read()
+    stream.cancel()
+    reasons = {each.topic: each.failure.reason for each in response.failures}
+    assert reasons == dict.fromkeys(("secret", "absent"), "PERMISSION_DENIED")
+    assert [*response.runs.topics, *(each.topic for each in response.fetches)] == ["own-a"]
+
+
 async def test_grants_end_at_their_groups(
     guarded: tuple[LocalNode, LocalNode], authority: TestAuthority
 ) -> None:

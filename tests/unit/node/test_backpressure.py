@@ -261,4 +261,5 @@ async def test_kafka_requests_start_in_rounds_and_keep_their_order(node, monkeyp
 def test_each_stream_of_requests_has_a_rule_for_its_charges():
     """A new one needs a decision in call_charges.py."""
     streams = {each for each in Method if each.streaming is Streaming.BOTH}
-    assert streams == {Method.PRODUCE_STREAM, Method.RECORDS_PRODUCE_STREAM, Method.JOIN_GROUP}
+    writes = {Method.PRODUCE_STREAM, Method.RECORDS_PRODUCE_STREAM}
+    assert streams == writes | {Method.FETCH_STREAM, Method.JOIN_GROUP}

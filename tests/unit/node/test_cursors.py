@@ -127,9 +127,9 @@ async def test_no_partition_starves_across_calls_and_nodes(node, follower, max_r
 
 async def test_a_record_that_does_not_fit_a_page_begins_the_next(node):
     for partition in range(3):
-        await append(node, partition, bytes(600_000))
+        await append(node, partition, bytes(900_000))
     pages = [page async for page in stream(node, all_partitions=True, until_end=True)]
-    assert [[each.partition for each in page.records] for page in pages] == [[0], [1], [2]]
+    assert [[each.partition for each in page.records] for page in pages] == [[0, 1], [2]]
 
 
 async def test_a_waiting_read_notices_a_new_partition(node, admin):

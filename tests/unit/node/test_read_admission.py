@@ -5,7 +5,7 @@ from google.protobuf import descriptor_pool, message_factory
 
 from quorumlog.node.base.session_tokens import token_at
 from quorumlog.proto import service_pb2 as pb
-from quorumlog.proto.methods import Method
+from quorumlog.proto.methods import Method, Streaming
 from quorumlog.proto.wire.frames import Kind
 from tests.support.raw_wire import RawWire
 
@@ -24,6 +24,8 @@ def request_of(method):
     request = message_factory.GetMessageClass(described.input_type)()
     for field in {"topic", "name"} & set(described.input_type.fields_by_name):
         setattr(request, field, "orders")
+    if method is Method.FETCH_STREAM:
+        request.add.add(topic="orders", partitions=[0], offsets=[0])
     return request
 
 
@@ -38,6 +40,8 @@ async def outcome(node, method, request):
     """Return why a call is refused, or OK. The fast wire leaves the deadline to the node."""
     wire = await RawWire.connect(node.wire.address)
     wire.begin(1, method, request, kind=Kind.OPEN if method.is_stream else Kind.CALL, timeout_ms=5)
+    if method.streaming is Streaming.BOTH:
+        wire.send(Kind.MESSAGE, 1, request.SerializeToString())
     frame = await wire.read()
     await wire.close()
     return pb.Failure.FromString(frame.payload).reason if frame.kind == Kind.REFUSED else "OK"

@@ -17,7 +17,13 @@ from quorumlog.local.addresses import free_addresses
 from quorumlog.node.requests.throttle import READING
 from quorumlog.proto.methods import Method
 from quorumlog.proto.records_pb2 import ConsumeRecordsRequest
-from quorumlog.proto.service_pb2 import ConsumeRequest, FetchRequest
+from quorumlog.proto.service_pb2 import (
+    AddedPartitions,
+    ConsumeRequest,
+    FetchRequest,
+    FetchStreamRequest,
+    FetchStreamResponse,
+)
 from tests.support.kafka.wire import Wire
 from tests.support.local_node import TIMEOUT_S, batch_of, error_info
 from tests.support.node.access import authority, tls_settings
@@ -42,6 +48,22 @@ async def by_grpc(shop, who, method, request):
             return SERVED if VALUE in await call else ENDED
         while VALUE not in await call.read():
             pass
+    except grpc.aio.AioRpcError as error:
+        return error_info(error).reason
+    finally:
+        call.cancel()
+    return SERVED
+
+
+async def by_fetch_stream(shop, who):
+    added = AddedPartitions(topic="orders", partitions=[0], offsets=[0])
+    request = FetchStreamRequest(number=1, add=[added], credit_bytes=1 << 20)
+    channel = shop.node.channel_as(shop.authority.client(who))
+    call = channel.stream_stream(Method.FETCH_STREAM)([request.SerializeToString()], timeout=TIMEOUT_S)
+    try:
+        while VALUE not in (raw := await call.read()):
+            if failures := FetchStreamResponse.FromString(raw).failures:
+                return failures[0].failure.reason
     except grpc.aio.AioRpcError as error:
         return error_info(error).reason
     finally:
@@ -83,6 +105,7 @@ def records(method, **fields):
 WAYS = {
     "fetch": partial(by_grpc, method=Method.FETCH, request=FetchRequest(topic="orders", max_wait_ms=WAIT_MS)),
     "consume": partial(by_grpc, method=Method.CONSUME, request=ConsumeRequest(topic="orders")),
+    "fetch-stream": by_fetch_stream,
     "records": records(Method.RECORDS_CONSUME),
     "records-stream": records(Method.RECORDS_CONSUME_STREAM),
     "topic": records(Method.RECORDS_CONSUME, all_partitions=True),
@@ -117,9 +140,7 @@ async def start_at_tail(shop):
     reads, tails = start(shop), shop.node.raft_group.tails
 
     def waiting():
-        return sum(
-            map(len, [*tails._watchers.values(), *(each._waiters for each in tails._signals.values())])
-        )
+        return len(tails._notified) + sum(len(each._waiters) for each in tails._signals.values())
 
     await until(lambda: waiting() == len(WAYS))
     return reads
