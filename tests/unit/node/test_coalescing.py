@@ -9,7 +9,7 @@ import pytest
 from quorumlog.client import AsyncClient, DataDamaged, UnreadableBatch
 from quorumlog.local.addresses import free_addresses
 from quorumlog.node.reading import encoder
-from quorumlog.node.reading.coalescing import read_merged, small_runs
+from quorumlog.node.reading.coalescing import merge_bodies, read_bodies, small_runs
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import (
     ENCODING_KAFKA,
@@ -57,8 +57,8 @@ def coalesced(written, keyring=None):
         content[row.position : row.position + len(body)] = body
     bodies, found = dict(written), []
     for run, is_small in small_runs(PackedRows.of([row for row, _ in written])):
-        merged = is_small and read_merged(
-            run, lambda at, size: bytes(content[at : at + size]), keyring, MERGED_RECORDS
+        merged = is_small and merge_bodies(
+            run, read_bodies(run, lambda at, size: bytes(content[at : at + size])), keyring, MERGED_RECORDS
         )
         found += merged or [(row, bodies[row]) for row in run]
     return found
@@ -245,6 +245,25 @@ async def test_a_corrupt_batch_in_a_run_is_reported(start_node, tmp_path):
         with pytest.raises(DataDamaged):
             await read(client)
     assert node.raft_group.log.corruptions
+
+
+@pytest.mark.slow
+async def test_the_large_batches_before_a_corrupt_one_are_delivered(start_node, tmp_path):
+    node = await start_node()
+    await node.create(TOPIC)
+    for number in range(12):
+        await node.produce(batch_of(TOPIC, [b"value %02d" % number + bytes(70_000)]))
+    (path,) = (each for each in tmp_path.rglob("*.log") if b"value 09" in each.read_bytes())
+    with path.open("r+b") as file:
+        file.seek(path.read_bytes().index(b"value 09"))
+        file.write(b"V")
+    async with (
+        AsyncClient(node.address, request_timeout_ms=1000) as client,
+        client.consumer(TOPIC) as consumer,
+    ):
+        assert [(await consumer.getone()).offset for _ in range(9)] == list(range(9))
+        with pytest.raises(DataDamaged):
+            await consumer.getone()
 
 
 @pytest.mark.slow

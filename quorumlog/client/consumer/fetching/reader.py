@@ -31,6 +31,9 @@ _TOLERATED_S = 2.0
 # A partition returns to the fetch stream after this many responses. With fewer, one whose records only
 # another node can serve would fail again for each of them.
 _RESPONSES_ALONE: Final = 8
+# The size of a forward fetch after a failure; each later one doubles. A corrupt batch fails its whole
+# response, so large fetches would never deliver the records before it.
+_RETRY_BYTES: Final = 64 * 1024
 
 
 class Reader:
@@ -42,6 +45,7 @@ class Reader:
         self._cursor = cursor
         self._attempts = Attempts(fetching)
         self._is_at_tail = False
+        self._max_bytes = fetching.max_bytes  # of the next response
         self._responses_left: int | None = None  # until it returns; None: it has not failed
 
     async def read(self, error: QuorumlogError | None = None) -> None:
@@ -74,6 +78,8 @@ class Reader:
         """Prepare the next attempt after a failure, or raise the error for the application."""
         cursor = self._cursor
         self._is_at_tail, self._responses_left = False, _RESPONSES_ALONE
+        if isinstance(cursor, Cursor):
+            self._max_bytes = min(self._max_bytes, _RETRY_BYTES)
         self._fetching.outage.failed(error)
         if isinstance(error, errors.OffsetOutOfRange) and await self._continues_after(error):
             cursor.token = cursor.token.merged(error.token)
@@ -121,6 +127,7 @@ class Reader:
         is_reverse = isinstance(cursor, ReverseCursor)
         offset = cursor.ask_from() if isinstance(cursor, ReverseCursor) else cursor.fetched
         request = service_pb2.FetchRequest(**self._fields(offset))
+        request.max_bytes = self._max_bytes
         async with self._turn(is_fetch=True) as deadline:
             response = await self._fetching.replicas.read(partial(self._fetched, request), deadline)
             self._fetching.outage.end()
@@ -128,6 +135,7 @@ class Reader:
             if has_capacity and (is_reverse or offset < response.high_watermark):
                 self._fetching.arrived(cursor, response)
         self._is_at_tail = cursor.fetched >= response.high_watermark
+        self._max_bytes = min(2 * self._max_bytes, self._fetching.max_bytes)
         if self._responses_left is not None:
             self._responses_left -= 1
 
