@@ -34,7 +34,7 @@ def frequent_checks(monkeypatch):
 
 def streams(cluster, node_id):
     with urllib.request.urlopen(f"http://{cluster.http_address(node_id)}/metrics", timeout=20) as response:
-        found = re.search(r'\nquorumlog_streams\{method="Consume"\} (\d+)', response.read().decode())
+        found = re.search(r'\nquorumlog_streams\{method="FetchStream"\} (\d+)', response.read().decode())
     return int(found[1]) if found else 0
 
 

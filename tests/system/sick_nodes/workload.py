@@ -208,7 +208,9 @@ class Workload:
         context = ssl.create_default_context(cafile=tls.ca) if tls else None
         with urlopen(url, timeout=_START_S, context=context) as response:
             metrics = response.read().decode()
-        return sum(map(float, re.findall(r'^quorumlog_streams\{.*Consume".*\} (\S+)', metrics, re.MULTILINE)))
+        return sum(
+            map(float, re.findall(r'^quorumlog_streams\{.*FetchStream".*\} (\S+)', metrics, re.MULTILINE))
+        )
 
     def _follow(self, probe: Probe, steps: Steps) -> None:
         async def follow() -> None:

@@ -38,7 +38,7 @@ def serving(nodes):
     found = []
     for node_id in nodes.node_ids:
         with urllib.request.urlopen(f"http://{nodes.http_address(node_id)}/metrics", timeout=20) as response:
-            if re.search(r'\nquorumlog_streams\{method="Consume"\} [1-9]', response.read().decode()):
+            if re.search(r'\nquorumlog_streams\{method="FetchStream"\} [1-9]', response.read().decode()):
                 found.append(node_id)
     return found
 
