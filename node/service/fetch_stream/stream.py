@@ -32,6 +32,7 @@ from quorumlog.storage.format.offset_index import PackedRows, body_bytes_of
 
 _FETCHES_TAG: Final = b"\x32"  # FetchStreamResponse.fetches, length-delimited
 _RESPONSE_TAG: Final = b"\x1a"  # PartitionFetch.response, length-delimited; its last field
+_CHANGES_MAX: Final = 2  # requests that wait for their admission; the next is not read
 _ENCODE_US: Final = 80
 _UPDATE_US: Final = 3
 
@@ -60,31 +61,33 @@ class FetchStream:
         self._partitions = StreamPartitions(reads, call, self._subscription, self._backlog, self._on_removed)
         self._ends: Ends | None = None
         self._request_number = 0
+        self._changes: asyncio.Queue[FetchStreamRequest] = asyncio.Queue(_CHANGES_MAX)
         self._admitted: Admitted | None = None  # the request that waits for the end of a turn
         self._downloads: dict[Position, asyncio.Task[None]] = {}
         self._downloaded: list[Position] = []
         self._woken = Signal()  # wakes the loop
-        self._applied = Signal()  # wakes the task that receives requests
+        self._applied = Signal()  # wakes the task that admits requests
         self._is_idle = False
 
     async def serve(self, first: FetchStreamRequest) -> None:
         """Send responses until the call is cancelled, or an error concerns the whole stream."""
-        receiving: asyncio.Task[None] | None = None
+        tasks: list[asyncio.Task[None]] = []
         try:
             self._admitted = await self._partitions.admit(first)
             if first.ends_of:
                 await self._follow_ends(first)
             await self._call.accept()  # tells a waiting caller that this node is responsive
-            receiving = spawn(self._receive())
-            receiving.add_done_callback(lambda _: self._woken.fire())
+            tasks += spawn(self._receive()), spawn(self._admit_changes())
+            for task in tasks:
+                task.add_done_callback(lambda _: self._woken.fire())
             while True:
                 seen = self._woken.count
-                if receiving.done():
-                    receiving.result()  # a caller that only ends its requests still gets responses
+                for task in filter(asyncio.Task.done, tasks):
+                    task.result()  # a caller that only ends its requests still gets responses
                 await self._step(seen)
         finally:
             self._subscription.close()
-            for task in (*self._downloads.values(), *filter(None, [receiving])):
+            for task in (*self._downloads.values(), *tasks):
                 if not task.cancel() and not task.cancelled():
                     task.exception()  # the call has ended, so nobody needs it
 
@@ -101,12 +104,19 @@ class FetchStream:
         while (raw := await self._call.read()) is not None:
             request = await parse(FetchStreamRequest, raw)
             self._credit.grant(request.credit_bytes)
+            self._woken.fire()
             if request.add or request.remove:
-                request.require_current = self._currency.require_current
-                admitted = await self._partitions.admit(request)
-                while self._admitted is not None:
-                    await self._applied.wait(self._applied.count)
-                self._admitted = admitted
+                await self._changes.put(request)
+
+    async def _admit_changes(self) -> None:
+        """Admit requests in order. One may wait for the leader, so credit is read by another task."""
+        while True:
+            request = await self._changes.get()
+            request.require_current = self._currency.require_current
+            admitted = await self._partitions.admit(request)
+            while self._admitted is not None:
+                await self._applied.wait(self._applied.count)
+            self._admitted = admitted
             self._woken.fire()
 
     async def _step(self, seen: int) -> None:

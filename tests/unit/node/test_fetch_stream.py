@@ -14,6 +14,7 @@ import pytest
 from quorumlog.client import AsyncClient, TopicPartition
 from quorumlog.client.base.errors import DataDamaged, UnknownTopic
 from quorumlog.local.addresses import free_addresses
+from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.kafka.handlers import fetch as kafka_fetch
 from quorumlog.node.machine.topics import MAX_PARTITIONS
 from quorumlog.node.raft_group.proposals import proposal_of
@@ -425,6 +426,21 @@ async def test_a_node_sends_nothing_beyond_the_credit_and_holds_no_buffer_space_
     count = 0
     while count < 100:
         count += sum(map(len, (await stream.values()).values()))
+
+
+async def test_credit_is_read_while_an_added_partition_waits_for_its_session_token(node, streams):
+    await node.create("a", 2)
+    await spread(node, "a", [0])
+    stream = await Raw(node).send(from_start("a", [0]), credit_bytes=0)
+    await out_of_credit(streams)
+    machine = node.raft_group.machine
+    await stream.send(
+        from_start("a", [1]), credit_bytes=0, after=[token_at(machine, machine.applied_index + 1)]
+    )
+    await stream.send()
+    assert await stream.values() == {("a", 0): [b"value"]}
+    await spread(node, "a", [1])
+    assert await stream.values() == {("a", 1): [b"value"]}
 
 
 @pytest.mark.slow
