@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.client import TopicReplaced, Unsupported
+from quorumlog.client import Client, TopicReplaced, Unsupported
 from quorumlog.testing.cluster import LocalCluster
 from tests.compat.previous import COMMITS, records
 from tests.compat.previous.build import released_build
@@ -129,6 +129,43 @@ def test_nodes_of_0_6_0_ignore_the_new_fields_without_harm(tmp_path, monkeypatch
             with pytest.raises(TopicReplaced):
                 call()
         assert len(client.read_many(topic, 0, 10)) == 5
+
+
+@pytest.mark.parametrize("fast_wire", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_a_consumer_and_a_table_read_nodes_of_0_6_0_and_continue_through_the_upgrade(
+    tmp_path, monkeypatch, fast_wire
+):
+    """Those nodes have no fetch stream, so each partition is read alone, and a table gets no cuts."""
+    monkeypatch.setenv("PYTHONPATH", released_build("6f31a0f2").environment["PYTHONPATH"])
+    with ReleasedCluster(tmp_path, 1) as nodes, Client(nodes.servers, fast_wire=fast_wire) as client:
+        topic = nodes.topic("keyed", 4)
+        keys = [b"%d" % number for number in range(20)]
+
+        def write(value):
+            with client.transaction() as transaction:
+                for key in keys:
+                    transaction.send(topic, value, key=key)
+
+        def check(value):
+            records = [consumer.getone() for _ in keys]
+            assert {each.key: each.value for each in records} == dict.fromkeys(keys, value)
+            assert table.get(keys[0], consistency="session") == value
+            assert dict(table.items()) == dict.fromkeys(keys, value)
+
+        write(b"backlog")
+        with client.consumer(topic) as consumer, client.table(topic) as table:
+            check(b"backlog")
+            write(b"live")
+            check(b"live")
+            nodes.stop("n1")
+            monkeypatch.delenv("PYTHONPATH")
+            nodes.start("n1")
+            write(b"upgraded")
+            check(b"upgraded")
+            readers = consumer._consumer._reading._readers
+            eventually(lambda: len(readers.stream.state.cursors) == 4, "all are on the fetch stream")
+            write(b"streamed")
+            check(b"streamed")
 
 
 @contextmanager

@@ -11,7 +11,8 @@ from decimal import Decimal
 import pytest
 
 import quorumlog
-from quorumlog.client import ProducerRecord, errors
+from quorumlog.client import AsyncConsumer, ProducerRecord, errors
+from quorumlog.client.arrow import ranges
 from tests.support.seeds import seed_for
 from tests.support.waiting import eventually
 
@@ -401,3 +402,17 @@ def test_headers_and_tombstones_have_columns_on_request(log):
         "value_headers": [1, None],
         "value_tombstone": [2, None],
     }
+
+
+@pytest.mark.parametrize("sizes", [[10] * 30, [10, 10, 100_000, 10, 100_000, 10]], ids=["alike", "skewed"])
+def test_partitions_that_are_fetched_together_come_one_after_another(log, monkeypatch, sizes):
+    """The skewed ones are too large to be held, so they are fetched again."""
+    monkeypatch.setattr(ranges, "_HELD_BYTES", 200_000)
+    started = []
+    start_at = AsyncConsumer._start_at
+    monkeypatch.setattr(AsyncConsumer, "_start_at", lambda *given: started.append(given) or start_at(*given))
+    values = [[bytes([number, offset]) * size for offset in range(5)] for number, size in enumerate(sizes)]
+    table = log.scan(topic_of(log, *values)).to_table()
+    assert table["value"].to_pylist() == [value for own in values for value in own]
+    assert table["partition"].to_pylist() == [number for number, own in enumerate(values) for _ in own]
+    assert (len(started) == 1) == (max(sizes) == 10)
