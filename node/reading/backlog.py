@@ -10,13 +10,15 @@ with the batches that the read's partitions have in it, and is read from the fil
 Only the offset index is searched, so a sparse reader pays for its own batches and not for the log between
 them. A partition to which a rule of reader.py applies is selected *alone*, as for a fetch.
 
-Log order alone would make a new record wait for the whole backlog. So the partitions that were caught up
-alternate with those that are behind, and one that several windows have passed over gets a turn alone.
+Log order alone would make a new record wait for the whole backlog. So three kinds of partitions take turns:
+those that were caught up, new ones, and those that are behind. One that several windows have passed over gets
+a turn alone.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from heapq import heapify, heappop, heappush
@@ -57,6 +59,7 @@ class Position:
     place: TopicPartition
     offset: int
     end: int = NO_END  # the read needs no batch that begins here or later
+    is_new: bool = True  # it has neither had a turn nor been caught up
     is_behind: bool = False  # its last turn left batches unread
     is_alone: bool = False  # its next turn must not be part of a window
     next_at: _LogPosition | None = None  # of its next batch. It only orders the partitions, so it may be old
@@ -104,43 +107,55 @@ class Backlog:
         self._converts_kafka = converts_kafka
         self._waits = waits
         # Each with the number of turns when it was added, so the first has waited longest.
-        self._fresh: dict[Position, int] = {}
+        self._live: dict[Position, int] = {}  # they were caught up
+        self._new: dict[Position, int] = {}  # they have had no turn yet
         self._behind: dict[Position, int] = {}
+        self._rotation = deque((self._live, self._new, self._behind))
         self._turns = 0  # of the partitions that are behind
-        self._was_fresh = False  # the last turn
 
     def __len__(self) -> int:
-        return len(self._fresh) + len(self._behind)
+        return len(self._live) + len(self._new) + len(self._behind)
 
     def __contains__(self, position: Position) -> bool:
-        return position in self._fresh or position in self._behind
+        return position in self._live or position in self._new or position in self._behind
 
     @property
     def has_fresh(self) -> bool:
         """Whether a partition that was new or caught up has batches."""
-        return bool(self._fresh)
+        return bool(self._live or self._new)
 
     def add(self, position: Position) -> None:
         """Queue a partition for a turn, unless it is queued."""
-        if position not in self._fresh and position not in self._behind:
-            (self._behind if position.is_behind else self._fresh)[position] = self._turns
+        if position in self:
+            return
+        if position.is_behind:
+            self._behind[position] = self._turns
+        else:
+            (self._new if position.is_new else self._live)[position] = self._turns
 
     def discard(self, position: Position) -> None:
-        self._fresh.pop(position, None)
-        self._behind.pop(position, None)
+        for queue in self._rotation:
+            queue.pop(position, None)
+
+    def _next_queue(self, *, only_fresh: bool) -> dict[Position, int]:
+        for _ in range(len(self._rotation)):
+            queue = self._rotation[0]
+            self._rotation.rotate(-1)
+            if queue and not (only_fresh and queue is self._behind):
+                return queue
+        return {}
 
     async def next_turn(self, limits: Limits, *, only_fresh: bool = False) -> Turn:
         """Select the next batches. The turn is empty if the partitions only had to be put in order."""
-        self._was_fresh = only_fresh or (self.has_fresh and not (self._was_fresh and self._behind))
-        queue = self._fresh if self._was_fresh else self._behind
-        if not self._was_fresh:
-            self._turns += 1
+        queue = self._next_queue(only_fresh=only_fresh)
+        is_behind = queue is self._behind
+        self._turns += is_behind
         if (oldest := next(iter(queue), None)) is None:
             return Turn()
-        is_passed_over = not self._was_fresh and self._turns - queue[oldest] > _PASSED_OVER_MAX
+        is_passed_over = is_behind and self._turns - queue[oldest] > _PASSED_OVER_MAX
         if is_passed_over or len(queue) == 1:  # a single partition has no read to share
             oldest.is_alone = True
-        due = list(islice(queue, _FRESH_MAX) if self._was_fresh else queue)
+        due = list(queue if is_behind else islice(queue, _FRESH_MAX))
         window = _Window(self._reader, limits, len(due), self._converts_kafka)
         await window.locate(due)
         turn = Turn()
@@ -150,6 +165,7 @@ class Backlog:
             await window.fill(turn)
         for position in (*turn.alone, *turn.failed, *turn.downloading, *(run.position for run in turn.runs)):
             del queue[position]
+            position.is_new = False
         return turn
 
     async def _select_alone(self, turn: Turn, alone: Iterable[Position], limits: Limits, size: int) -> None:

@@ -125,6 +125,7 @@ class StreamPartitions:
         elif position.has_unread:
             self._backlog.add(position)
         else:
+            position.is_new = False
             try:
                 self._reader.check_offset(position.place, position.offset)
             except Refusal as refusal:

@@ -70,26 +70,33 @@ class FetchStream:
         self._is_idle = False
 
     async def serve(self, first: FetchStreamRequest) -> None:
-        """Send responses until the call is cancelled, or an error concerns the whole stream."""
+        """Send responses until the requests and the partitions have ended, or the whole stream fails."""
         tasks: list[asyncio.Task[None]] = []
         try:
             self._admitted = await self._partitions.admit(first)
             if first.ends_of:
                 await self._follow_ends(first)
             await self._call.accept()  # tells a waiting caller that this node is responsive
-            tasks += spawn(self._receive()), spawn(self._admit_changes())
+            tasks += (receiving := spawn(self._receive())), spawn(self._admit_changes())
             for task in tasks:
                 task.add_done_callback(lambda _: self._woken.fire())
             while True:
                 seen = self._woken.count
                 for task in filter(asyncio.Task.done, tasks):
-                    task.result()  # a caller that only ends its requests still gets responses
+                    task.result()
+                if receiving.done() and not self._has_work:
+                    return
                 await self._step(seen)
         finally:
             self._subscription.close()
             for task in (*self._downloads.values(), *tasks):
                 if not task.cancel() and not task.cancelled():
                     task.exception()  # the call has ended, so nobody needs it
+
+    @property
+    def _has_work(self) -> bool:
+        partitions = self._partitions
+        return bool(self._admitted or partitions.positions or partitions.failures or self._ends)
 
     async def _follow_ends(self, first: FetchStreamRequest) -> None:
         freshness, deadline = self._raft_group.freshness, deadline_of(self._call, WAIT_S)
@@ -107,6 +114,7 @@ class FetchStream:
             self._woken.fire()
             if request.add or request.remove:
                 await self._changes.put(request)
+        await self._changes.join()
 
     async def _admit_changes(self) -> None:
         """Admit requests in order. One may wait for the leader, so credit is read by another task."""
@@ -117,6 +125,7 @@ class FetchStream:
             while self._admitted is not None:
                 await self._applied.wait(self._applied.count)
             self._admitted = admitted
+            self._changes.task_done()
             self._woken.fire()
 
     async def _step(self, seen: int) -> None:
@@ -144,6 +153,7 @@ class FetchStream:
         if admitted.request.add:
             self._credit.restart()
         self._request_number, self._admitted = admitted.request.number, None
+        self._woken.fire()  # it may have left nothing to wait for
         self._applied.fire()
 
     async def _note_changes(self) -> None:

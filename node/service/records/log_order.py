@@ -19,7 +19,8 @@ class LogOrder:
         self._reader = reader
         self._read = read
         self._backlog = Backlog(reader, waits=True)
-        self._positions: dict[int, Position] = {}
+        self._positions: dict[int, Position] = {}  # of the partitions with unread batches
+        self._is_first = True  # any partition that gets a position later was caught up
 
     async def select(self, max_records: int) -> list[Selection]:
         """Return the batches for a page of up to `max_records`. Raises as Reader.select does."""
@@ -41,9 +42,10 @@ class LogOrder:
             self._backlog.discard(self._positions.pop(number))
         for number in unread:
             if (position := self._positions.get(number)) is None:
-                position = self._positions[number] = Position(read.place(number), 0)
+                position = self._positions[number] = Position(read.place(number), 0, is_new=self._is_first)
             position.offset, position.end = read.offsets[number], read.end_of(number)
             self._backlog.add(position)
+        self._is_first = False
 
     def _selections(self, turn: Turn) -> list[Selection]:
         selection_of = self._reader.selection_of

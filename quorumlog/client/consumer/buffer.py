@@ -38,14 +38,20 @@ class Fetched(NamedTuple):
 class Buffer:
     """A queue of responses for each partition. The partitions take turns. `size` is their total bytes.
 
+    A partition that was caught up and had nothing buffered is *quiet*. Every other turn goes to such a one,
+    so that its record does not wait for a batch of every busy partition.
+
     The bound is not enforced here: callers add a response only while `has_capacity` is true.
     """
 
     limit: int
     size: int = 0
     _queues: OrderedDict[AnyCursor, deque[Fetched]] = field(default_factory=OrderedDict)  # none is empty
+    _quiet: OrderedDict[AnyCursor, None] = field(default_factory=OrderedDict)  # until their first turn
+    _was_quiet: bool = False  # the last turn was given for that reason
 
     def _check(self) -> None:
+        assert self._quiet.keys() <= self._queues.keys()
         assert all(self._queues.values())
         assert self.size == sum(each.size for queue in self._queues.values() for each in queue)
 
@@ -62,10 +68,13 @@ class Buffer:
         """Whether the buffer is below its size limit, so that more can be fetched."""
         return self.size < self.limit
 
-    def put(self, fetched: Fetched) -> None:
+    def put(self, fetched: Fetched, *, was_caught_up: bool) -> None:
         """Buffer a response after the others of its partition."""
-        if (queue := self._queues.get(fetched.cursor)) is None:
-            queue = self._queues[fetched.cursor] = deque()
+        cursor = fetched.cursor
+        if (queue := self._queues.get(cursor)) is None:
+            queue = self._queues[cursor] = deque()
+            if was_caught_up and cursor.fetched >= cursor.high_watermark:
+                self._quiet[cursor] = None
         queue.append(fetched)
         self.size += fetched.size
 
@@ -77,7 +86,10 @@ class Buffer:
         """Remove and return the oldest response of the partition whose turn it is, if any."""
         if not self._queues:
             return None
-        cursor, queue = self._queues.popitem(last=False)
+        self._was_quiet = bool(self._quiet) and not self._was_quiet
+        cursor = next(iter(self._quiet if self._was_quiet else self._queues))
+        self._quiet.pop(cursor, None)
+        queue = self._queues.pop(cursor)
         fetched = queue.popleft()
         if queue:
             self._queues[cursor] = queue
@@ -93,4 +105,5 @@ class Buffer:
     def drop(self, *cursors: AnyCursor) -> None:
         """Discard the buffered responses that were fetched for these partition cursors."""
         for cursor in cursors:
+            self._quiet.pop(cursor, None)
             self.size -= sum(each.size for each in self._queues.pop(cursor, ()))

@@ -247,13 +247,16 @@ class ConsumerCore(Generic[K, V]):
 
     def arrived(self, cursor: AnyCursor, response: service_pb2.FetchResponse) -> None:
         """Buffer a response. Raises DataDamaged or MissingExtra with nothing changed."""
+        was_caught_up = cursor.fetched >= cursor.high_watermark
         if self.cursors.get(cursor.topic_partition) is cursor and cursor.arrived(response):
-            self._buffer.put(Fetched(cursor, cursor.unpack(response), size_of(response)))
+            fetched = Fetched(cursor, cursor.unpack(response), size_of(response))
+            self._buffer.put(fetched, was_caught_up=was_caught_up)
 
     def arrived_run(self, cursor: Cursor, run: Run, token: Token) -> None:
         """Buffer a run of the fetch stream, for an assigned cursor. Raises as `arrived` does."""
+        was_caught_up = cursor.fetched >= cursor.high_watermark
         cursor.arrived_run(run, token)
-        self._buffer.put(tuple.__new__(Fetched, (cursor, cursor.unpack_run(run), run.size)))
+        self._buffer.put(Fetched(cursor, cursor.unpack_run(run), run.size), was_caught_up=was_caught_up)
 
     def ended(self, cursor: AnyCursor, error: QuorumlogError | None) -> None:
         """Record that a partition's reading reached the end offset, or failed with `error`."""

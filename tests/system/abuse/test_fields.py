@@ -75,6 +75,7 @@ def usual_fields(abused):
     producer_id = replica.log.OpenProducer(pb.OpenProducerRequest()).producer_id
     batch, offset = batch_of(name, producer=(producer_id, 0, 0)), {"topic": name, "topic_id": topic_id}
     join = {"group": group, "uuid": os.urandom(16), "topics": [name], "lease_ms": 1_000}
+    added = {"topic": name, "partitions": [0], "offsets": [0], "ends": [1]}
     rights = {"roles": ["consume"], "topics": [name]}
     changes = "ConfigureTopic", "TrimTopic", "DeleteTopic", "DescribeTopic", "MeasureTopic"
     groups = "ConfigureGroup", "DeleteGroup", "DescribeGroup", "InspectQueue", "OpenDelays"
@@ -93,6 +94,8 @@ def usual_fields(abused):
         "ConsumeRecordsRequest": {"topic": name},
         "FetchRequest": {"topic": name},
         "ConsumeRequest": {"topic": name, "until_end": True},
+        "FetchStreamRequest": {"add": [added], "credit_bytes": MIB},
+        "AddedPartitions": added,
         "ListOffsetsRequest": {"topic": name, "queries": [{"latest": True}]},
         "CreateTopicRequest": {"name": f"{name}-new", "partitions": 1},
         "AddPartitionsRequest": {"name": name, "partitions": 2},

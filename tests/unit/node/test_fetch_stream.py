@@ -408,7 +408,9 @@ async def test_a_consumer_buffers_at_most_its_limit_and_one_batch(
     async with client.consumer("a", max_buffered_bytes=limit) as consumer:
         await out_of_credit(streams)
         put = type(buffer := consumer._core._buffer).put
-        with patch.object(type(buffer), "put", lambda *given: (put(*given), sizes.append(buffer.size))):
+        with patch.object(
+            type(buffer), "put", lambda *given, **more: (put(*given, **more), sizes.append(buffer.size))
+        ):
             for record in await take(consumer, 8 * partitions):
                 offsets[record.partition].append(record.offset)
     assert all(each == list(range(8)) for each in offsets.values())
@@ -479,7 +481,31 @@ async def test_a_quiet_partition_does_not_wait_behind_a_backlog_that_fills_the_b
         await out_of_credit(streams)
         await spread(node, "a", [busy], b"urgent")
         await until(lambda: any(each.partition == busy for each in consumer._core._buffer.cursors))
-        assert await records_before(consumer, b"urgent") <= 250 * (busy + 1)
+        assert await records_before(consumer, b"urgent") <= 4 * 250
+
+
+async def test_a_quiet_partition_does_not_wait_for_the_first_turns_of_new_backlogs(node, streams):
+    await node.create("a", 11)
+    for number in range(10):
+        await spread(node, "a", [number], bytes(100 * KIB), rounds=2)
+    stream = await Raw(node).send(from_start("a", range(11)), credit_bytes=0)
+    await out_of_credit(streams)
+    await spread(node, "a", [10], b"urgent")
+    await stream.send()
+    assert ("a", 10) in (await stream.values()) | (await stream.values())
+
+
+async def test_a_stream_ends_once_its_requests_have_ended_and_no_partition_is_left(node):
+    await node.create("a", 2)
+    await spread(node, "a", range(2))
+    stream = await Raw(node).send(from_start("a", [0]) | {"ends": [1]})
+    await stream.send(from_start("a", [1]) | {"ends": [1]})
+    await stream.call.done_writing()
+    found = {}
+    while (response := await stream.call.read()) is not grpc.aio.EOF:
+        found |= values_in(response)
+    assert found == {("a", 0): [b"value"], ("a", 1): [b"value"]}
+    assert await stream.call.code() is grpc.StatusCode.OK
 
 
 async def test_a_busy_live_partition_leaves_the_reserve_to_a_quiet_one(node, streams):
