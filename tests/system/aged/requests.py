@@ -72,6 +72,7 @@ def _transaction(address):
 
 def _fields(times_ms):
     seeks = [{"partition": each, "append_time_ms": ms} for ms in times_ms for each in range(PARTITIONS)]
+    added = {"topic": HISTORY, "partitions": [0, 1], "offsets": [22, 22], "ends": [32, 32]}
     join = {"group": "joined", "uuid": uuid4().bytes, "topics": [HISTORY], "lease_ms": 10_000}
     return {
         Method.RECORDS_PRODUCE: {"topic": HISTORY, "partition": 0, "records": [{"value": b"value"}]},
@@ -82,6 +83,7 @@ def _fields(times_ms):
         Method.PRODUCE_STREAM: {"batches": [batch_of(HISTORY)]},
         Method.FETCH: {"topic": HISTORY, "offset": 22, "max_bytes": 5_000},
         Method.CONSUME: {"topic": "topic-0", "until_end": True},
+        Method.FETCH_STREAM: {"add": [added], "credit_bytes": 5_000},
         Method.LIST_OFFSETS: {"topic": HISTORY, "queries": seeks},
         Method.TRANSACT: {"number": 1},
         Method.OPEN_PRODUCER: {"name": "named"},
