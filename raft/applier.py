@@ -14,7 +14,7 @@ from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.lifecycle.derived_files import Sealable
 
 ENTRIES_PER_TICK_MAX: Final = 64  # an entry may hold thousands of commands; the loop must not stall
-COMMANDS_PER_TICK_MAX: Final = 1024
+OPERATIONS_PER_TICK_MAX: Final = 1024
 APPLY_S: Final = 0.02  # the longest that applying is deferred, so that the reply to the leader is sent first
 REPAIR_POLL_S: Final = 0.1  # how often to retry an entry in a quarantined segment
 
@@ -66,16 +66,16 @@ class Applier:
 
         If `notifies` is false, the `on_applied` listeners are not called until a later call.
         """
-        applied = commands = 0
+        applied = operations = 0
         raft_log = self._raft_log
         while (index := raft_log.applied_index + 1) <= raft_log.commit_index:
-            if applied >= ENTRIES_PER_TICK_MAX or commands >= COMMANDS_PER_TICK_MAX:
+            if applied >= ENTRIES_PER_TICK_MAX or operations >= OPERATIONS_PER_TICK_MAX:
                 self._wake()
                 break
             count = self._apply(index)
             if count is None:
                 break
-            commands += count
+            operations += count
             applied += 1
         self._apply_by = self._clock() + REPAIR_POLL_S if self.waits_for_repair else math.inf
         if applied:
@@ -91,7 +91,7 @@ class Applier:
             listener()
 
     def _apply(self, index: int) -> int | None:
-        """Apply one entry; return how many commands it held, or None if it has to be repaired first."""
+        """Apply one entry; return how many operations it held, or None if it has to be repaired first."""
         try:
             frame = self._raft_log.frame_at(index)
         except Corrupt as error:
@@ -115,4 +115,7 @@ class Applier:
             self._configured(index)
         for term, on_applied in waiting:
             on_applied(results if term == frame.term else None)
-        return len(results)
+        operations = 0
+        for result in results:  # a command that was applied has a tuple with a result for each operation
+            operations += len(result) if type(result) is tuple else 1
+        return operations

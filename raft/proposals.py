@@ -50,7 +50,7 @@ COMMAND_BYTES_MAX: Final = ENTRY_BYTES_MAX - 64  # the rest is for the time and 
 OWN_BYTES: Final = 4 << 20  # of the queue, for the cluster's own commands alone
 TURN_BYTES: Final = 64 << 10  # of an owner, before the next one has its turn
 QUEUE_COUNT_MAX: Final = 100_000
-GROUP_COUNT_MAX: Final = 4_096  # commands in one entry: bounds the work of applying it
+GROUP_COUNT_MAX: Final = 4_096  # operations in one entry: bounds the work of applying it
 
 CALM_COUNT: Final = 8  # commands that must arrive alone before the fast path resumes; it keeps group commit
 
@@ -175,10 +175,11 @@ class ProposalSet:
         if self._in_flight and self._queue.size < PIPELINE_BYTES:
             return []
         group: list[PendingProposal] = []
-        size = commands = 0
+        size = operations = 0
         while self._queue and size < GROUP_BYTES_MAX:
             first = self._queue.first
-            if group and commands + first.command_count > GROUP_COUNT_MAX:
+            count = first.command_count + first.proposal.operation_count - 1
+            if group and operations + count > GROUP_COUNT_MAX:
                 break
             if group and (first.proposal.solo or size + first.size > ENTRY_BYTES_MAX // 2):
                 break
@@ -187,7 +188,7 @@ class ProposalSet:
                 continue
             group.append(first)
             size += first.size
-            commands += first.command_count
+            operations += count
             if first.proposal.solo:
                 break
         return group

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NoReturn, TypeAlias
 
 from quorumlog.node.machine.appends import Appends
 from quorumlog.node.machine.feature_level import FeatureLevel, UnknownEntry
@@ -25,6 +25,16 @@ from quorumlog.proto.reason import Reason
 # An operation of a command: its handler, its message, and the position of its body in the segment's file.
 _Step: TypeAlias = tuple[Handler[Any, Any], Any, int]
 _TRANSACTION: Final = CommandPosition.TRANSACTION
+
+
+def _never_called(_operation: object, _finding: object, _context: Context) -> NoReturn:
+    raise AssertionError("planned appends must be applied by Appends.apply_planned")
+
+
+# Stands for all appends of a command among its other steps, once they are known to be new and valid.
+_PLANNED: Final[Handler[Any, Any]] = Handler(
+    lambda _append, _context: None, _never_called, CommandPosition.CHANGE
+)
 
 
 class Commands:
@@ -63,6 +73,8 @@ class Commands:
             if only.HasField("append") and (appended := self._appends.apply_next_batch(only.append, context)):
                 return (appended,)
             return self._perform_one(self._step(only, context), context)
+        if (in_bulk := self._perform_in_bulk(operations[:], context)) is not None:
+            return in_bulk
         steps = [self._step(operation, context) for operation in operations]
         _check_positions(steps, context)
         if steps and (first := _first_results(steps, context)) is not None:
@@ -74,6 +86,42 @@ class Commands:
         for (handler, operation, body), finding in zip(steps, findings, strict=True):
             context.body = body
             results.append(handler.apply(operation, finding, context))
+        self._end()
+        return tuple(results)
+
+    def _perform_in_bulk(
+        self, operations: list[entry_pb2.Operation], context: Context
+    ) -> CommandResult | None:
+        """Apply a command whose appends can be checked and applied together, which is much faster.
+
+        For any other, also for a retry or a refusal, change nothing and return None.
+        """
+        are_appends = [each.HasField("append") for each in operations]
+        if True not in are_appends:
+            return None
+        first = are_appends.index(True)
+        end = first + are_appends.count(True)
+        if False in are_appends[first:end]:
+            return None
+        planned = self._appends.plan([each.append for each in operations[first:end]], context)
+        if planned is None:
+            return None
+        results: list[OperationResult] = []
+        if end - first == len(operations):
+            results += self._appends.apply_planned(planned, context)
+        else:
+            steps = [self._step(each, context) for each in (*operations[:first], *operations[end:])]
+            steps.insert(first, (_PLANNED, operations[first].append, 0))
+            _check_positions(steps, context)
+            if _first_results(steps, context) is not None:
+                return None
+            if isinstance(findings := _check(steps, context), Refused):
+                return None
+            for (handler, operation, _), finding in zip(steps, findings, strict=True):
+                if handler is _PLANNED:
+                    results += self._appends.apply_planned(planned, context)
+                else:
+                    results.append(handler.apply(operation, finding, context))
         self._end()
         return tuple(results)
 

@@ -52,7 +52,8 @@ def proposal_of(
         headers = [each.append.batch for each in command.operations if each.HasField("append")]
         bodies = tuple(raft_group.encryption.encrypt(*batch) for batch in zip(headers, bodies, strict=True))
     is_urgent = not bodies and any(each.WhichOneof("operation") in _URGENT for each in operations)
-    return Proposal(command_fragment(command), bodies, solo, owner, level, is_urgent=is_urgent)
+    fragment, count = command_fragment(command), max(1, len(operations))
+    return Proposal(fragment, bodies, solo, owner, level, is_urgent=is_urgent, operation_count=count)
 
 
 async def propose_one(

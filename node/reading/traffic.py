@@ -46,8 +46,10 @@ class Traffic:
 
     def applied(self, changed: Mapping[PartitionKey, int]) -> None:
         """Add the bytes appended to each partition in `changed`, and drop the counters of deleted topics."""
+        last_id, traffic = 0, TopicTraffic()
         for (topic_id, _), size in changed.items():
-            if self._topics.with_id(topic_id) is None:
-                self._by_id.pop(topic_id, None)
-            else:
-                (self._by_id.get(topic_id) or self.of(topic_id)).bytes_in += size
+            if topic_id != last_id:
+                if self._topics.with_id(topic_id) is None:
+                    self._by_id.pop(topic_id, None)
+                last_id, traffic = topic_id, self.of(topic_id)
+            traffic.bytes_in += size

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate, repeat, starmap
 from struct import Struct, calcsize
 from typing import Any, NamedTuple, TypeAlias, overload
@@ -357,23 +357,28 @@ class ActiveOffsetIndex:
 
     def add(self, topic_id: int, partition: int, row: BatchRow) -> None:
         """Index a batch. Its partition must be registered, and must end at the batch's first offset."""
-        key = topic_id, partition
-        assert row.base_offset == self._next_offsets[key], (
-            f"the next batch of {topic_id}/{partition} must start at offset {self._next_offsets[key]}, "
-            f"got {row}"
-        )
-        tables = self._tables.get(key)
-        if tables is None:
-            tables = self._tables[key] = PartitionIndex(row.base_offset, bytearray(), array("I"))
-        number = len(tables.rows) // OFFSET_INDEX_ROW.size
-        tables.rows += OFFSET_INDEX_ROW.pack(*row)  # type: ignore[operator]
-        tables.numbers.frombytes(OFFSET_INDEX_ROW_NUMBER.pack(number) * row.span)  # type: ignore[union-attr]
-        self._next_offsets[key] = row.base_offset + row.span
+        self.add_all({(topic_id, partition): row}, row.append_time_ms)
+
+    def add_all(self, rows: Mapping[PartitionKey, BatchRow], append_time_ms: int) -> None:
+        """Like `add`, for one batch in each of these partitions. They have the same append time."""
+        next_offsets = self._next_offsets
+        for key, row in rows.items():
+            offset, span = row.base_offset, row.span
+            assert offset == next_offsets[key], (
+                f"the next batch of {key} must start at offset {next_offsets[key]}, got {row}"
+            )
+            tables = self._tables.get(key)
+            if tables is None:
+                tables = self._tables[key] = PartitionIndex(offset, bytearray(), array("I"))
+            number = len(tables.rows) // OFFSET_INDEX_ROW.size
+            tables.rows += OFFSET_INDEX_ROW.pack(*row)  # type: ignore[operator]
+            tables.numbers.frombytes(OFFSET_INDEX_ROW_NUMBER.pack(number) * span)  # type: ignore[union-attr]
+            next_offsets[key] = offset + span
         if self._is_empty:
             self._is_empty = False
-            self.first_append_time_ms = row.append_time_ms
-        assert row.append_time_ms >= self.last_append_time_ms or not self.last_append_time_ms
-        self.last_append_time_ms = row.append_time_ms
+            self.first_append_time_ms = append_time_ms
+        assert append_time_ms >= self.last_append_time_ms or not self.last_append_time_ms
+        self.last_append_time_ms = append_time_ms
 
     def partitions(self) -> Iterator[tuple[PartitionKey, int]]:
         """Yield each partition that exists with its next offset, in no order."""
