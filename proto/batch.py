@@ -303,9 +303,7 @@ def with_timestamp(header: batch_pb2.BatchHeader, body: bytes, timestamp_ms: int
         columns = ParsedBatch(header, body).body
         if columns.timestamp_deltas:
             columns.ClearField("timestamp_deltas")
-            header.codec, body = _pack(
-                header.codec, columns.SerializeToString(), header.count * MIN_RECORD_BYTES
-            )
+            header.codec, body = stored_body(header.codec, columns.SerializeToString(), header.count)
         header.first_timestamp_ms = timestamp_ms
     header.last_timestamp_ms, header.body_size, header.body_crc32c = timestamp_ms, len(body), crc32c(body)
     return body
@@ -459,7 +457,7 @@ def with_records(
         kept = body_of(found, positions, is_filtered=True)
         if found.parts is not None:
             found.parts.write(kept.parts)
-        codec, packed = _pack(header.codec, kept.SerializeToString(), len(positions) * MIN_RECORD_BYTES)
+        codec, packed = stored_body(header.codec, kept.SerializeToString(), len(positions))
     filtered = batch_pb2.BatchHeader()
     filtered.CopyFrom(header)
     filtered.codec, filtered.count = codec, len(positions)
@@ -528,7 +526,7 @@ def seal(
     body = columns.SerializeToString()
     if len(body) > max_batch_bytes:
         raise BatchTooLarge(f"batch body too large: {len(body)} bytes, the limit is {max_batch_bytes}")
-    codec, body = _pack(codec, body, count * MIN_RECORD_BYTES)
+    codec, body = stored_body(codec, body, count)
     header = batch_pb2.BatchHeader(
         encoding=ENCODING_COLUMNS,
         codec=codec,
@@ -542,17 +540,19 @@ def seal(
     return header, body
 
 
-def _pack(codec: batch_pb2.Codec, body: bytes, min_bytes: int) -> tuple[batch_pb2.Codec, bytes]:
-    """Compress a batch body, and return (codec used, bytes).
+def stored_body(codec: batch_pb2.Codec, body: bytes, count: int) -> tuple[batch_pb2.Codec, bytes]:
+    """Compress the body of a batch of `count` records, and return (codec used, bytes).
 
-    The body stays uncompressed if it is tiny, does not shrink, or would shrink below `min_bytes`.
+    The body stays uncompressed if it is tiny, does not shrink, or would shrink below the minimum size.
     """
     if codec == batch_pb2.CODEC_NONE or len(body) < _MIN_COMPRESSED_BYTES:
         return batch_pb2.CODEC_NONE, body
     if codec not in _CODECS:
         raise BadBatch(f"codec: unknown codec {codec}")
     packed = compress(codec, body)
-    return (codec, packed) if min_bytes <= len(packed) < len(body) else (batch_pb2.CODEC_NONE, body)
+    if count * MIN_RECORD_BYTES <= len(packed) < len(body):
+        return codec, packed
+    return batch_pb2.CODEC_NONE, body
 
 
 def _unpack(codec: int, body: bytes, limit: int) -> bytes:

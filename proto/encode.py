@@ -20,6 +20,7 @@ _TIMEOUT_TAG = b"\x10"  # field 2 of a ProduceRequest, varint
 _CORRELATION_TAG = b"\x18"  # field 3 of a ProduceRequest, varint
 _HEADER_TAG = b"\x1a"  # field 3 of a TopicBatch, length-delimited
 _BODY_TAG = b"\x22"  # field 4, length-delimited
+_VALUES_TAG, _KEYS_TAG = b"\x0a", b"\x12"  # fields 1 and 2 of a BatchBody, length-delimited
 TRACES_TAG: Final = b"\x7a"  # field 15, length-delimited; first in a ProduceRequest that has traces
 _HAS_LARGEST_TIMESTAMP: Final = TopicBatch(has_largest_timestamp=True).SerializeToString()
 
@@ -66,6 +67,18 @@ def produce_request(
     return b"".join(
         (first, *batches, _TIMEOUT_TAG, varint(timeout_ms), _CORRELATION_TAG, varint(correlation))
     )
+
+
+def record_body(value: bytes, key: bytes | None) -> bytes:
+    """Serialize the BatchBody of one record without headers."""
+    if key is None:
+        return _sized(_VALUES_TAG, len(value)) + value
+    return b"".join((_sized(_VALUES_TAG, len(value)), value, _sized(_KEYS_TAG, len(key)), key))
+
+
+@lru_cache(maxsize=1024)
+def _sized(tag: bytes, size: int) -> bytes:
+    return tag + varint(size)
 
 
 def _batch(head: bytes, body: bytes) -> Pieces:

@@ -34,6 +34,9 @@ ENTRY_BYTES_MAX: Final = 16 * MIB  # of an entry's payload: a whole batch and it
 MESSAGE_BYTES_MAX: Final = 20 * MIB
 FETCH_BYTES_MAX: Final = BATCH_BYTES_MAX
 PRODUCE_BATCHES_MAX: Final = 4096  # in a request: each costs a future and a result on the node
+PACKED_BATCHES_MAX: Final = (
+    1024  # in a packed request: a node checks them, and applies them, without yielding
+)
 TRANSACTION_BATCHES_MAX: Final = 4096  # and guards: bounds the work of applying it
 # The default for a queue.
 MAX_ATTEMPTS: Final = 5

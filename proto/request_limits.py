@@ -24,7 +24,7 @@ UNCHECKED_BYTES: Final = FIELD_BYTES_MAX  # a request of this size cannot exceed
 UNLIMITED_FIELDS: Final = frozenset(
     f"quorumlog.v1.{name}"
     for name in (
-        *("TopicBatch.body", "TransactGuard.key", "FailedJob.reason"),
+        *("TopicBatch.body", "PackedBatches.bodies", "TransactGuard.key", "FailedJob.reason"),
         *("Record.value", "Record.key", "RecordHeader.value"),
         *("RedactRequest.records", "JobRanges.ranges", "MemberJoin.jobs"),
     )

@@ -28,16 +28,54 @@ LEASE_STEP_RENEW: LeaseStep
 LEASE_STEP_RELEASE: LeaseStep
 
 class ProduceRequest(_message.Message):
-    __slots__ = ("batches", "timeout_ms", "correlation", "traces")
+    __slots__ = ("batches", "timeout_ms", "correlation", "packed", "traces")
     BATCHES_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     CORRELATION_FIELD_NUMBER: _ClassVar[int]
+    PACKED_FIELD_NUMBER: _ClassVar[int]
     TRACES_FIELD_NUMBER: _ClassVar[int]
     batches: _containers.RepeatedCompositeFieldContainer[TopicBatch]
     timeout_ms: int
     correlation: int
+    packed: PackedBatches
     traces: _containers.RepeatedCompositeFieldContainer[BatchTrace]
-    def __init__(self, batches: _Optional[_Iterable[_Union[TopicBatch, _Mapping]]] = ..., timeout_ms: _Optional[int] = ..., correlation: _Optional[int] = ..., traces: _Optional[_Iterable[_Union[BatchTrace, _Mapping]]] = ...) -> None: ...
+    def __init__(self, batches: _Optional[_Iterable[_Union[TopicBatch, _Mapping]]] = ..., timeout_ms: _Optional[int] = ..., correlation: _Optional[int] = ..., packed: _Optional[_Union[PackedBatches, _Mapping]] = ..., traces: _Optional[_Iterable[_Union[BatchTrace, _Mapping]]] = ...) -> None: ...
+
+class PackedBatches(_message.Message):
+    __slots__ = ("topics", "topic_ids", "partition_counts", "topic_indexes", "partitions", "counts", "codecs", "first_timestamps_ms", "last_timestamps_ms", "producer_ids", "producer_epochs", "sequences", "body_crc32cs", "body_sizes", "bodies", "is_well_formed")
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_IDS_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_COUNTS_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_INDEXES_FIELD_NUMBER: _ClassVar[int]
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    COUNTS_FIELD_NUMBER: _ClassVar[int]
+    CODECS_FIELD_NUMBER: _ClassVar[int]
+    FIRST_TIMESTAMPS_MS_FIELD_NUMBER: _ClassVar[int]
+    LAST_TIMESTAMPS_MS_FIELD_NUMBER: _ClassVar[int]
+    PRODUCER_IDS_FIELD_NUMBER: _ClassVar[int]
+    PRODUCER_EPOCHS_FIELD_NUMBER: _ClassVar[int]
+    SEQUENCES_FIELD_NUMBER: _ClassVar[int]
+    BODY_CRC32CS_FIELD_NUMBER: _ClassVar[int]
+    BODY_SIZES_FIELD_NUMBER: _ClassVar[int]
+    BODIES_FIELD_NUMBER: _ClassVar[int]
+    IS_WELL_FORMED_FIELD_NUMBER: _ClassVar[int]
+    topics: _containers.RepeatedScalarFieldContainer[str]
+    topic_ids: _containers.RepeatedScalarFieldContainer[int]
+    partition_counts: _containers.RepeatedScalarFieldContainer[int]
+    topic_indexes: _containers.RepeatedScalarFieldContainer[int]
+    partitions: _containers.RepeatedScalarFieldContainer[int]
+    counts: _containers.RepeatedScalarFieldContainer[int]
+    codecs: _containers.RepeatedScalarFieldContainer[int]
+    first_timestamps_ms: _containers.RepeatedScalarFieldContainer[int]
+    last_timestamps_ms: _containers.RepeatedScalarFieldContainer[int]
+    producer_ids: _containers.RepeatedScalarFieldContainer[int]
+    producer_epochs: _containers.RepeatedScalarFieldContainer[int]
+    sequences: _containers.RepeatedScalarFieldContainer[int]
+    body_crc32cs: _containers.RepeatedScalarFieldContainer[int]
+    body_sizes: _containers.RepeatedScalarFieldContainer[int]
+    bodies: bytes
+    is_well_formed: bool
+    def __init__(self, topics: _Optional[_Iterable[str]] = ..., topic_ids: _Optional[_Iterable[int]] = ..., partition_counts: _Optional[_Iterable[int]] = ..., topic_indexes: _Optional[_Iterable[int]] = ..., partitions: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ..., codecs: _Optional[_Iterable[int]] = ..., first_timestamps_ms: _Optional[_Iterable[int]] = ..., last_timestamps_ms: _Optional[_Iterable[int]] = ..., producer_ids: _Optional[_Iterable[int]] = ..., producer_epochs: _Optional[_Iterable[int]] = ..., sequences: _Optional[_Iterable[int]] = ..., body_crc32cs: _Optional[_Iterable[int]] = ..., body_sizes: _Optional[_Iterable[int]] = ..., bodies: _Optional[bytes] = ..., is_well_formed: bool = ...) -> None: ...
 
 class BatchTrace(_message.Message):
     __slots__ = ("batch", "traceparent", "tracestate")
@@ -80,19 +118,23 @@ class TopicBatch(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., header: _Optional[_Union[_batch_pb2.BatchHeader, _Mapping]] = ..., body: _Optional[bytes] = ..., expected_end: _Optional[int] = ..., has_largest_timestamp: bool = ..., is_kafka: bool = ..., topic_id: _Optional[int] = ..., partition_count: _Optional[int] = ..., is_well_formed: bool = ...) -> None: ...
 
 class ProduceResponse(_message.Message):
-    __slots__ = ("results", "correlation", "sync_policy", "throttled_ms")
+    __slots__ = ("results", "correlation", "sync_policy", "throttled_ms", "base_offsets", "accepts_packed")
     RESULTS_FIELD_NUMBER: _ClassVar[int]
     CORRELATION_FIELD_NUMBER: _ClassVar[int]
     SYNC_POLICY_FIELD_NUMBER: _ClassVar[int]
     THROTTLED_MS_FIELD_NUMBER: _ClassVar[int]
+    BASE_OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    ACCEPTS_PACKED_FIELD_NUMBER: _ClassVar[int]
     results: _containers.RepeatedCompositeFieldContainer[ProduceResult]
     correlation: int
     sync_policy: _entry_pb2.SyncPolicy
     throttled_ms: int
-    def __init__(self, results: _Optional[_Iterable[_Union[ProduceResult, _Mapping]]] = ..., correlation: _Optional[int] = ..., sync_policy: _Optional[_Union[_entry_pb2.SyncPolicy, str]] = ..., throttled_ms: _Optional[int] = ...) -> None: ...
+    base_offsets: _containers.RepeatedScalarFieldContainer[int]
+    accepts_packed: bool
+    def __init__(self, results: _Optional[_Iterable[_Union[ProduceResult, _Mapping]]] = ..., correlation: _Optional[int] = ..., sync_policy: _Optional[_Union[_entry_pb2.SyncPolicy, str]] = ..., throttled_ms: _Optional[int] = ..., base_offsets: _Optional[_Iterable[int]] = ..., accepts_packed: bool = ...) -> None: ...
 
 class ProduceResult(_message.Message):
-    __slots__ = ("base_offset", "append_time_ms", "raft_index", "raft_term", "duplicate", "failure", "token")
+    __slots__ = ("base_offset", "append_time_ms", "raft_index", "raft_term", "duplicate", "failure", "token", "is_skipped")
     BASE_OFFSET_FIELD_NUMBER: _ClassVar[int]
     APPEND_TIME_MS_FIELD_NUMBER: _ClassVar[int]
     RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -100,6 +142,7 @@ class ProduceResult(_message.Message):
     DUPLICATE_FIELD_NUMBER: _ClassVar[int]
     FAILURE_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
+    IS_SKIPPED_FIELD_NUMBER: _ClassVar[int]
     base_offset: int
     append_time_ms: int
     raft_index: int
@@ -107,7 +150,8 @@ class ProduceResult(_message.Message):
     duplicate: bool
     failure: Failure
     token: bytes
-    def __init__(self, base_offset: _Optional[int] = ..., append_time_ms: _Optional[int] = ..., raft_index: _Optional[int] = ..., raft_term: _Optional[int] = ..., duplicate: bool = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., token: _Optional[bytes] = ...) -> None: ...
+    is_skipped: bool
+    def __init__(self, base_offset: _Optional[int] = ..., append_time_ms: _Optional[int] = ..., raft_index: _Optional[int] = ..., raft_term: _Optional[int] = ..., duplicate: bool = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., token: _Optional[bytes] = ..., is_skipped: bool = ...) -> None: ...
 
 class Failure(_message.Message):
     __slots__ = ("code", "reason", "message", "metadata")

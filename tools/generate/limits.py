@@ -38,6 +38,7 @@ ROWS = {
         "proto.request_limits:REQUEST_ELEMENTS_MAX"
     ),
     "batches in a request": "proto.protocol:PRODUCE_BATCHES_MAX",
+    "batches in a packed request": "proto.protocol:PACKED_BATCHES_MAX",
     "members of a cluster, including learners": "raft.membership:MEMBERS_MAX",
 }
 KAFKA_ROWS = {

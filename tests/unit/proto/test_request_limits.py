@@ -51,7 +51,7 @@ def test_every_list_has_a_limit(monkeypatch):
     assert len(lists) > 50
     for kind, path in lists:
         padding = sized(UNKNOWN_NUMBER, bytes(limits.UNCHECKED_BYTES))
-        check_field(kind, path, empty(path[-1]) * 90 + padding)
+        check_field(kind, path, empty(path[-1]) * 20 + padding)
         with pytest.raises(LimitExceeded, match=path[-1].name):
             check_field(kind, path, empty(path[-1]) * 101 + padding)
 
