@@ -7,7 +7,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import Enum
 from itertools import accumulate, count, pairwise
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from quorumlog.client.base.arguments import Headers, content
 from quorumlog.client.base.callback_thread import CallbackThread
@@ -62,14 +62,14 @@ class Waiter(Protocol):
     def done(self) -> bool:
         """Return whether the sender of the record has stopped waiting for its acknowledgement."""
 
-    def set_result(self, outcome: RecordMetadata | Batch, /) -> None:
-        """Wake the caller. The result is the finished Batch, or RecordMetadata if batching was skipped."""
+    def set_result(self, outcome: Any, /) -> None:
+        """Wake the caller. The result is the record's batch, or RecordMetadata if batching was skipped."""
 
 
 class Columns(NamedTuple):
-    """The records of a whole batch, without headers."""
+    """Records for one partition, without their headers."""
 
-    values: list[bytes]
+    values: Sequence[bytes | None]
     keys: list[bytes | None]
     timestamps_ms: list[int]
     size: int  # bytes counted against the buffer
@@ -188,12 +188,6 @@ class Batch:
         if len(self._told) < self.count:
             self._told.extend(bytes(records))
 
-    def fill(self, columns: Columns) -> None:
-        """Give an empty batch all its records."""
-        assert not self.count
-        self._values, self._keys, self._timestamps, self.size = columns
-        self.count = len(columns.values)
-
     @property
     def result(self) -> BatchMetadata | None:
         """The batch's metadata, once it is acknowledged."""
@@ -224,6 +218,16 @@ class Batch:
         self.count += 1
         self.size += size
         return position
+
+    def extend(self, columns: Columns, headers: Sequence[Headers]) -> None:
+        """Add records. `headers` has an item for each, or none."""
+        assert self._header is None
+        self._values.extend(columns.values)  # type: ignore[attr-defined] # as in add()
+        self._keys += columns.keys
+        self._timestamps += columns.timestamps_ms
+        self._headers.update((at, pairs) for at, pairs in enumerate(headers, self.count) if pairs)
+        self.count += len(columns.values)
+        self.size += columns.size
 
     def takes(self, slot: int) -> bool:
         """Return whether the next record, which comes with another Slot object, may join this batch."""

@@ -5,6 +5,8 @@ back through on_response() and on_lost(). The clock and randomness are passed in
 
 - A partition with nothing in flight sends its records immediately. Otherwise, records are batched until the
   response arrives or the batch is full.
+- Small records for many partitions are collected in a mixed batch instead (mixed.py), which waits for all
+  responses. Under a backlog it is split, so that requests are cut by partition and batches stay large.
 - Memory is bounded: `has_capacity` is False once the buffer is full. At most MAX_REQUESTS requests, and
   WINDOW batches per partition, are in flight.
 - Each record finishes once: it is acknowledged, rejected, or times out with an error that says whether it
@@ -35,18 +37,22 @@ from quorumlog.client.producer.batch import (
     REQUEST_BYTES,
     Batch,
     Columns,
+    State,
     batch_limit,
     buffered_size,
 )
 from quorumlog.client.producer.deliveries import OnDelivery
+from quorumlog.client.producer.mixed import Destination, MixedBatch, Run
 from quorumlog.client.producer.partitioner import Partitioner
+from quorumlog.client.producer.requests import Sealed, mixed_request, request_of
+from quorumlog.client.producer.splitting import Splitter
 from quorumlog.client.producer.stream import MAX_SEQUENCE, Identity, PartitionStream
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
 from quorumlog.proto.batch import BatchTooLarge, encode_record
 from quorumlog.proto.codec import load_codec
-from quorumlog.proto.encode import Pieces, produce_request, topic_batch
+from quorumlog.proto.encode import produce_request, topic_batch
 from quorumlog.proto.extras import MissingExtra
-from quorumlog.proto.protocol import MIB, RECORD_BYTES_MAX
+from quorumlog.proto.protocol import MIB, PACKED_BATCHES_MAX, RECORD_BYTES_MAX
 from quorumlog.proto.token import Token
 
 # The fast path serves a caller that waits for each acknowledgement before it sends the next record. While
@@ -69,6 +75,9 @@ MAX_REQUESTS = 8  # in flight at once: enough to fill a 1 ms round trip, few eno
 
 # A body may take 8 MiB at most, and one record of 1 MiB may come on top of what a batch already holds.
 LARGEST_BATCH_BYTES = 4 * MIB
+
+# After a request with several batches of fewer records than this on average, all records are mixed.
+_SCATTERED_RECORDS = 16
 
 MAX_FAILED_KEPT = 10_000  # batches; bounds memory if the user never flushes. Further ones are only counted
 
@@ -128,7 +137,7 @@ class Request:
     """The batches of one produce request. Responses arrive in the order of the requests."""
 
     correlation: int
-    batches: list[Batch]
+    batches: list[Batch]  # empty while its records are in a mixed batch
     sent_s: float
     size: int  # of the batches' bodies
 
@@ -141,9 +150,12 @@ class ProducerCore:
 
     - `in_flight` holds the requests that await a response, oldest first.
     - `_active` holds exactly the partitions with unfinished batches, least recently served first.
-    - `buffered_bytes` is the total size of all unfinished batches and of the fast-path record.
-    - While a fast-path record is unacknowledged, `_active` and `in_flight` are empty. Any other work first
-      converts that record into an ordinary in-flight batch.
+    - `buffered_bytes` is the total size of all unfinished batches, mixed or not, and of the fast-path record.
+    - While a fast-path record is unacknowledged, `_active`, `_mixed` and `in_flight` are empty. Any other
+      work first converts that record into an ordinary in-flight batch.
+    - While a mixed batch is in flight, nothing else is, and `_active` is empty. Its partitions' sequence
+      numbers advance when it is acknowledged or split.
+    - The records of `_gathering` are newer than all others. So it is split before a record joins a Batch.
     """
 
     options: ProducerOptions
@@ -153,6 +165,8 @@ class ProducerCore:
     on_retry: Callable[[QuorumlogError], None] | None = None  # for metrics
     on_refusal: Callable[[Mapping[str, str]], None] | None = None  # gets the metadata of a batch's refusal
     on_outdated: Callable[[errors.TopicReplaced], None] = lambda error: None
+    accepts_packed: bool = False  # the leader on the current stream has said so
+    is_mixing: bool = False  # records are scattered over partitions, so those without a key are mixed, too
     in_flight: deque[Request] = field(default_factory=deque)
     buffered_bytes: int = 0
     not_before_s: float = 0.0  # nothing is sent sooner, after a failure
@@ -172,6 +186,8 @@ class ProducerCore:
     answered_s: float = float("-inf")  # when the last response came
     _sent_records: int = 0  # in the last request
     _fast_path: FastPath | None = None
+    _mixed: tuple[MixedBatch, ...] = ()  # the one in flight, and then `_gathering`; other threads read it
+    _gathering: MixedBatch | None = None
     _codec: batch_pb2.Codec = field(init=False)
     batch_bytes: int = field(init=False)
 
@@ -187,7 +203,7 @@ class ProducerCore:
     @property
     def idle(self) -> bool:
         """Whether every record is acknowledged or has failed."""
-        return self._fast_path is None and not self._active
+        return self._fast_path is None and not self._mixed and not self._active  # in the order of their moves
 
     @property
     def has_single_caller(self) -> bool:
@@ -198,6 +214,7 @@ class ProducerCore:
         """Make all buffered records ready to send without lingering, because a caller waits for them."""
         self._adopt()
         if self.options.linger_ms:
+            self._split_all()
             for stream in self._active.values():
                 stream.close_open()
 
@@ -210,8 +227,21 @@ class ProducerCore:
         """Yield the topic, partition and record count of everything unfinished. Any thread may call this."""
         if (fast_path := self._fast_path) is not None:
             yield fast_path[0].topic, fast_path[0].partition, 1
+        for mixed in self._mixed:
+            for (topic, partition), count in mixed.counts().items():
+                yield topic, partition, count
         for batch in self.batches():
             yield batch.topic, batch.partition, batch.count
+
+    def pending_count(self) -> int:
+        """Return the total of pending(), without hashing any key. Any thread may call this."""
+        count = int(self._fast_path is not None) + sum(each.count for each in self._mixed)
+        return count + sum(batch.count for batch in self.batches())
+
+    @property
+    def mixed_batches(self) -> tuple[MixedBatch, ...]:
+        """The mixed batches that are neither acknowledged nor split."""
+        return self._mixed
 
     def batches(self) -> Iterator[Batch]:
         """Iterate over the batches that are neither acknowledged nor failed."""
@@ -243,6 +273,8 @@ class ProducerCore:
         """
         if self._fast_path is not None:
             self._adopt()
+        if self._mixed:
+            self._split_all()
         size = size or buffered_size(self.check_size(value, key, headers), headers)
         stream = self._active.get((topic, partition)) or self._activate(topic, partition)
         batch, is_alone = stream.open, expected_end is not None or delay_ms > 0
@@ -253,14 +285,36 @@ class ProducerCore:
             or (batch.slot is not partition and not batch.takes(partition))
         ):
             stream.close_open()
-            deadline_s = now_s + self.options.delivery_timeout_ms / 1000
-            batch = stream.open = self._counted(Batch(topic, partition, deadline_s, self._codec))
+            batch = stream.open = self._open_batch(topic, partition, now_s)
         self.buffered_bytes += size
         position = batch.add(value, key, headers, timestamp_ms, size)
         if is_alone:
             batch.expected_end, batch.delay_ms = expected_end, delay_ms
             stream.close_open()
         return batch, position
+
+    def add_mixed(
+        self,
+        topic: str,
+        destination: Destination,
+        value: bytes | None,
+        key: bytes | None,
+        headers: Headers,
+        timestamp_ms: int,
+        size: int,
+        now_s: float,
+    ) -> tuple[MixedBatch, int]:
+        """Add a record of `size` bytes in the buffer to the mixed batch. Return that, and its position."""
+        mixed = self._gathering
+        if mixed is None or mixed.layouts.get(topic) is not destination.layout:
+            mixed = self._mixed_for(topic, destination.layout, now_s)
+        self.buffered_bytes += size
+        return mixed, mixed.add(topic, destination, value, key, headers, timestamp_ms, size, now_s)
+
+    @property
+    def has_mixed_backlog(self) -> bool:
+        """Whether the mixed batch has grown too large to be sent as it is."""
+        return self._gathering is not None and self._gathering.size > self.batch_bytes
 
     def add_to(
         self, batch: Batch, value: bytes | None, key: bytes | None, headers: Headers, stamp: int, size: int
@@ -283,11 +337,11 @@ class ProducerCore:
     def add_columns(self, topic: str, partition: int, columns: Columns, now_s: float) -> Batch:
         """Buffer records as a batch of their own, and return it."""
         batch = Batch(topic, partition, now_s + self.options.delivery_timeout_ms / 1000, self._codec)
-        batch.fill(columns)
+        batch.extend(columns, ())
         return self._add_whole(batch, partition)
 
     def _add_whole(self, batch: Batch, partition: int) -> Batch:
-        self._adopt()
+        self._split_all()
         stream = self._activate(batch.topic, partition)
         stream.close_open()
         stream.closed.append(self._counted(batch))
@@ -308,37 +362,37 @@ class ProducerCore:
         assert self._fast_path is None or not self._active
         if now_s < self.not_before_s or len(self.in_flight) >= MAX_REQUESTS:
             return None
-        taken: list[Batch] = []
-        pieces: list[bytes] = []
-        size, is_traced = 0, False
+        if self._gathering is not None and (message := self._send_mixed(self._gathering, now_s, timeout_ms)):
+            return message
+        taken: list[Sealed] = []
+        size = records = 0
         free_bytes = REQUEST_BYTES
         for key, stream in list(self._active.items()):
             if taken and stream.ready and stream.next_batch.request_bytes > free_bytes:
                 break
-            found = self._take_from(stream, now_s)
-            if found is None:
+            if (sealed := self._take_from(stream, now_s)) is None:
                 continue
-            batch, wire = found
-            taken.append(batch)
-            pieces += wire
-            size += len(batch.body)
-            free_bytes -= batch.request_bytes
-            is_traced = is_traced or batch.span is not None
+            taken.append(sealed)
+            size += len(sealed.batch.body)
+            records += sealed.batch.count
+            free_bytes -= sealed.batch.request_bytes
             del self._active[key]  # to the end: every partition gets its turn
             self._active[key] = stream
+            if len(taken) == PACKED_BATCHES_MAX:
+                break
         if not taken:
             return None
-        request = Request(self._next_correlation, taken, now_s, size)
+        request = Request(self._next_correlation, [each.batch for each in taken], now_s, size)
         try:
-            message = produce_request(
-                pieces, request.correlation, timeout_ms, _traces(taken) if is_traced else ()
-            )
+            message = request_of(taken, request.correlation, timeout_ms, may_pack=self.accepts_packed)
         except Exception as error:  # noqa: BLE001 - whatever it is, these batches end with it
-            for batch in taken:
+            for batch in request.batches:
                 self._not_encoded(batch, error)
             return self.next_request(now_s, timeout_ms)  # the rest
         self._next_correlation += 1
-        self._sent_records = taken[0].count if len(taken) == 1 else 0
+        self._sent_records = records if len(taken) == 1 else 0
+        is_scattered = len(taken) > 1 and records < _SCATTERED_RECORDS * len(taken)
+        self.is_mixing = is_scattered or self._gathering is not None
         self.in_flight.append(request)
         return message
 
@@ -357,7 +411,13 @@ class ProducerCore:
         if the record must be batched with add() instead.
         """
         stream = self._streams.get((topic, partition))
-        if self._active or now_s < self.not_before_s or self.fatal is not None or stream is None:
+        if (
+            self._active
+            or self._mixed
+            or now_s < self.not_before_s
+            or self.fatal is not None
+            or stream is None
+        ):
             return None
         if (identity := stream.identity) is None or stream.next_sequence >= MAX_SEQUENCE:
             return None
@@ -415,24 +475,34 @@ class ProducerCore:
         request = self.in_flight[0] if self.in_flight else None
         if request is None or response.correlation != request.correlation:
             raise ValueError(f"response {response.correlation} does not match the oldest request in flight")
-        results = response.results[:]  # copy to a list: iterating over protobuf's container is slow
-        if len(results) != len(request.batches):
-            raise ValueError(f"produce response: expected {len(request.batches)} results, got {len(results)}")
-        self.in_flight.popleft()
-        self.answered_s = now_s
+        results, offsets = response.results[:], response.base_offsets[:]  # protobuf's containers are slow
+        mixed = None if request.batches else self._mixed[0]
+        expected = len(request.batches) if mixed is None else len(mixed.grouped()[1])
+        if len(offsets or results) != expected or (offsets and len(results) != 1):
+            raise ValueError(f"produce response: expected {expected} results, got {len(offsets or results)}")
+        self.answered_s, self.accepts_packed = now_s, response.accepts_packed
         policy = POLICY_NAMES[response.sync_policy]
-        for batch, result in zip(request.batches, results):  # noqa: B905 - checked above
-            stream = self._streams[batch.topic, batch.partition]
+        if mixed is not None and offsets:
+            self._mixed_acknowledged(mixed, results[0], offsets, policy)
+            return
+        if mixed is not None:
+            self._split(mixed)
+        self.in_flight.popleft()
+        for number, batch in enumerate(request.batches):
+            stream, result = self._streams[batch.topic, batch.partition], results[0 if offsets else number]
             if batch.span is not None:
                 batch.span.answered(address)
-            if result.HasField("failure"):
+            if not result.HasField("failure"):
+                self._failures = 0
+                self.not_before_s = 0.0
+                offset = offsets[number] if offsets else result.base_offset
+                stream.acknowledged(batch, _metadata(stream, result, offset, policy))
+            elif result.is_skipped:
+                stream.unsent(batch)
+            else:
                 failure = result.failure
                 error = refusal(failure.reason, failure.message, failure.metadata)
                 self._on_refusal(stream, batch, error, now_s, address)
-            else:
-                self._failures = 0
-                self.not_before_s = 0.0
-                stream.acknowledged(batch, _metadata(stream, result, policy))
             self._retire_if_done(stream)
 
     def on_lost(self, error: QuorumlogError, now_s: float, *, accepted: bool = True) -> None:
@@ -440,7 +510,8 @@ class ProducerCore:
 
         If `accepted` is False, the node rejected the stream, so they were not applied.
         """
-        self._adopt()
+        self._split_all()
+        self.accepts_packed = False
         if isinstance(error, errors.LogFailed):  # nothing will answer any more
             self.end(error)
             return
@@ -465,7 +536,7 @@ class ProducerCore:
         """Start a backoff after a failed attempt, and keep its cause for a later timeout error."""
         self._attempts.extend(error.attempts)
         self._failures += 1
-        if self.on_retry is not None and self._active and error.retriable:
+        if self.on_retry is not None and (self._active or self._mixed) and error.retriable:
             self.on_retry(error)
         followable = isinstance(error, errors.NotLeader) and error.leader_address and self._failures <= 2
         pause_s = 0.0 if followable else self.backoff.pause_s(self._failures, self.random)
@@ -474,6 +545,8 @@ class ProducerCore:
     def expire(self, now_s: float) -> None:
         """Fail the batches past their delivery timeout."""
         self._adopt()
+        if self._mixed and self._mixed[0].deadline_s <= now_s:
+            self._split_all()
         attempts = unique(list(self._attempts))
         for stream in list(self._active.values()):
             stream.expire(now_s, attempts)
@@ -481,14 +554,14 @@ class ProducerCore:
 
     def end(self, error: QuorumlogError) -> None:
         """Stop sending permanently because of `error`."""
-        self._adopt()
+        self._split_all()
         self.fatal = error
         self.in_flight.clear()
         self.fail_all(error)
 
     def fail_all(self, error: QuorumlogError) -> None:
         """Fail all unfinished records, because the producer is fenced or closed without a flush."""
-        self._adopt()
+        self._split_all()
         for stream in list(self._active.values()):
             stream.fail_all(error)
             self._retire_if_done(stream)
@@ -512,19 +585,19 @@ class ProducerCore:
     def next_event_s(self, now_s: float) -> float:
         """Return when the next delivery timeout, backoff or linger period ends, or infinity if none."""
         oldest = (stream.oldest for stream in self._active.values())
-        deadlines = [batch.deadline_s for batch in oldest if batch is not None]
-        pause = [self.not_before_s] if self._active and self.not_before_s > now_s else []
+        deadlines = [batch.deadline_s for batch in (*oldest, *self._mixed) if batch is not None]
+        pause = [self.not_before_s] if (self._active or self._mixed) and self.not_before_s > now_s else []
         lingering = [until_s for until_s in self._lingering() if until_s > now_s]
         return min(deadlines + pause + lingering, default=float("inf"))
 
     def _lingering(self) -> list[float]:
         if not self.options.linger_ms:
             return []
-        return [self._lingers_until_s(stream) for stream in self._active.values()]
+        collecting = (*(stream.next_if_open for stream in self._active.values()), self._gathering)
+        return list(map(self._lingers_until_s, collecting))
 
-    def _lingers_until_s(self, stream: PartitionStream) -> float:
-        """Return the time until which the next batch waits for more records."""
-        batch = stream.next_if_open
+    def _lingers_until_s(self, batch: Batch | MixedBatch | None) -> float:
+        """Return the time until which a batch that still collects records waits for more."""
         if batch is None:
             return float("-inf")
         opened_s = batch.deadline_s - self.options.delivery_timeout_ms / 1000
@@ -551,7 +624,7 @@ class ProducerCore:
         if (result := results[0]).HasField("failure"):
             return False
         stream, record, _, on_fast_path, _ = fast_path
-        first = _metadata(stream, result, POLICY_NAMES[response.sync_policy])
+        first = _metadata(stream, result, result.base_offset, POLICY_NAMES[response.sync_policy])
         self._fast_path = None
         self.buffered_bytes -= record[4]
         stream.next_sequence += 1
@@ -576,28 +649,113 @@ class ProducerCore:
         self._next_correlation += 1
         on_fast_path(batch)
 
-    def _take_from(self, stream: PartitionStream, now_s: float) -> tuple[Batch, Pieces] | None:
-        """Return the next batch to send and its bytes, failing any batches that cannot be encoded."""
+    def _mixed_for(self, topic: str, layout: Layout, now_s: float) -> MixedBatch:
+        """Return the mixed batch, made ready for a record that was prepared for this layout."""
+        self._adopt()
+        if self._gathering is not None and self._gathering.layouts.get(topic, layout) != layout:
+            self._split_all()
+        if self._gathering is None:
+            self._gathering = MixedBatch(now_s + self.options.delivery_timeout_ms / 1000)
+            self._mixed += (self._gathering,)
+            self.is_mixing = True
+        self._gathering.layouts[topic] = layout
+        return self._gathering
+
+    def _send_mixed(self, mixed: MixedBatch, now_s: float, timeout_ms: int) -> bytes | None:
+        """Return the request for the gathering mixed batch, or else let that batch wait, or split it."""
+        is_usual = self.accepts_packed and not self.changed_topics and not self.has_mixed_backlog
+        if is_usual and all(stream.is_flowing for stream in self._active.values()):
+            is_lingering = self.options.linger_ms and now_s < self._lingers_until_s(mixed)
+            if self._active or self.in_flight or is_lingering:
+                return None
+            if (message := self._encode_mixed(mixed, timeout_ms)) is not None:
+                mixed.state, self._gathering, self._sent_records = State.SENT, None, 0
+                self.in_flight.append(Request(self._next_correlation, [], now_s, len(message)))
+                self._next_correlation += 1
+                return message
+        self._split_all()
+        return None
+
+    def _encode_mixed(self, mixed: MixedBatch, timeout_ms: int) -> bytes | None:
+        """Encode a mixed batch while nothing else is unfinished. Return None if it has to be split."""
+        groups = mixed.grouped()[1]
+        if not 1 < len(groups) <= PACKED_BATCHES_MAX:
+            return None
+        if any(self._layouts.setdefault(topic, each) != each for topic, each in mixed.layouts.items()):
+            return None
+        streams = [self._streams.get(key) or self._new_stream(*key) for key in groups]
+        for stream in streams:
+            if stream.next_sequence + mixed.count > MAX_SEQUENCE:
+                return None
+            if stream.identity is None and not self._identified(stream):
+                return None
+        try:
+            message = mixed_request(mixed, streams, self._codec, self._next_correlation, timeout_ms)
+        except Exception:  # noqa: BLE001 - it fails again in a batch, which reports it
+            return None
+        return message if len(message) <= REQUEST_BYTES else None
+
+    def _mixed_acknowledged(
+        self, mixed: MixedBatch, result: service_pb2.ProduceResult, offsets: list[int], policy: str
+    ) -> None:
+        groups = mixed.grouped()[1]
+        if self.options.enable_idempotence:
+            for key, positions in groups.items():
+                self._streams[key].next_sequence += len(positions)
+        self.in_flight.popleft()
+        self._mixed = self._mixed[1:]
+        self.buffered_bytes -= mixed.size
+        self._failures, self.not_before_s = 0, 0.0
+        mixed.acknowledged(_metadata(self._streams[next(iter(groups))], result, offsets[0], policy), offsets)
+
+    def _split_all(self) -> None:
+        """Move all unfinished records into ordinary batches, oldest first."""
+        self._adopt()
+        for mixed in self._mixed:
+            self._split(mixed)
+
+    def _split(self, mixed: MixedBatch) -> None:
+        """Split the oldest mixed batch. If it is in flight, so are its batches, as they were sent."""
+        assert mixed is self._mixed[0]
+        (rows, groups), runs = mixed.grouped(), list[Run]()
+        splitter = Splitter(rows, self.batch_bytes, self._open_batch)
+        for (topic, partition), positions in groups.items():
+            stream = self._activate(topic, partition)
+            runs += splitter.move(positions, stream)
+            if mixed.state is State.SENT:
+                self.in_flight[0].batches.append(stream.take())
+                assert stream.open is None, "a partition's records must stay one batch, as they were sent"
+        self._mixed = self._mixed[1:]  # last: another thread must never find the producer `idle`
+        if mixed is self._gathering:
+            self._gathering, self.is_mixing = None, False
+        mixed.was_split(runs)
+
+    def _open_batch(self, topic: str, partition: int, accepted_s: float) -> Batch:
+        deadline_s = accepted_s + self.options.delivery_timeout_ms / 1000
+        return self._counted(Batch(topic, partition, deadline_s, self._codec))
+
+    def _take_from(self, stream: PartitionStream, now_s: float) -> Sealed | None:
+        """Return the next batch to send, failing any batches that cannot be encoded."""
         is_changed = bool(self.changed_topics) and stream.topic in self.changed_topics
         while stream.ready and (not is_changed or stream.must_resend) and self._identified(stream):
-            if self.options.linger_ms and now_s < self._lingers_until_s(stream):
+            if self.options.linger_ms and now_s < self._lingers_until_s(stream.next_if_open):
                 return None
+            is_retry = bool(stream.window) and stream.next_batch.state is State.WAITING
             batch = stream.take()
             if batch.span is not None:
                 batch.span.leaves(self._attempts)
             assert stream.identity is not None
             try:
                 header = batch.seal(stream.identity.producer_id, stream.identity.epoch)
-                layout: tuple[int, int] = prepared_for(batch.slot) if len(batch.slots) == 1 else batch.layout
-                if is_changed:  # only its own partition can tell whether it has the batch
-                    layout = layout[0], 0
-                if batch.expected_topic_id:
-                    layout = batch.expected_topic_id, 0
-                return batch, topic_batch(
-                    batch.topic, batch.partition, header, batch.body, batch.expected_end, layout
-                )
             except Exception as error:  # noqa: BLE001 - whatever it is, this batch ends with it, and no other
                 self._not_encoded(batch, error)
+                continue
+            layout: tuple[int, int] = prepared_for(batch.slot) if len(batch.slots) == 1 else batch.layout
+            if is_changed:  # only its own partition can tell whether it has the batch
+                layout = layout[0], 0
+            if batch.expected_topic_id:
+                layout = batch.expected_topic_id, 0
+            return Sealed(batch, header, layout, is_retry)
         return None
 
     def _not_encoded(self, batch: Batch, cause: Exception) -> None:
@@ -608,11 +766,11 @@ class ProducerCore:
 
     def _activate(self, topic: str, partition: int) -> PartitionStream:
         key = topic, int(partition)
-        stream = self._streams.get(key)
-        if stream is None:
-            stream = PartitionStream(*key, idempotent=self.options.enable_idempotence)
-            self._streams[key] = stream
-        self._active.setdefault(key, stream)
+        return self._active.setdefault(key, self._streams.get(key) or self._new_stream(*key))
+
+    def _new_stream(self, topic: str, partition: int) -> PartitionStream:
+        stream = PartitionStream(topic, partition, idempotent=self.options.enable_idempotence)
+        self._streams[topic, partition] = stream
         return stream
 
     def _counted(self, batch: Batch) -> Batch:
@@ -673,10 +831,6 @@ class ProducerCore:
             self.redirect = error
 
 
-def _traces(batches: list[Batch]) -> list[service_pb2.BatchTrace]:
-    return [batch.span.wire(at) for at, batch in enumerate(batches) if batch.span is not None]
-
-
 def _encoding_failed(batch: Batch, cause: Exception) -> QuorumlogError:
     what = f"{errors.records(batch.count)} to {batch.topic}/{batch.partition} could not be encoded"
     kind = errors.RecordTooLarge if isinstance(cause, BatchTooLarge) else errors.EncodingFailed
@@ -686,12 +840,14 @@ def _encoding_failed(batch: Batch, cause: Exception) -> QuorumlogError:
     return error
 
 
-def _metadata(stream: PartitionStream, result: service_pb2.ProduceResult, policy: str) -> RecordMetadata:
+def _metadata(
+    stream: PartitionStream, result: service_pb2.ProduceResult, offset: int, policy: str
+) -> RecordMetadata:
     """Return the metadata of a batch's first record."""
     fields = (
         stream.topic,
         stream.partition,
-        result.base_offset,
+        offset,
         result.append_time_ms,
         Token(result.token) or Token.of_index(result.raft_index),  # the first release sends no token
         result.raft_term,

@@ -22,7 +22,8 @@ from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
 from quorumlog.client.base.surface import shorten
 from quorumlog.client.base.unknown_offset import UNKNOWN_OFFSET
 from quorumlog.client.base.wait_limit import WaitLimit
-from quorumlog.client.producer.batch import Batch
+from quorumlog.client.producer.batch import Batch, State
+from quorumlog.client.producer.mixed import MixedBatch
 from quorumlog.proto.token import NO_TOKEN
 
 log = logging.getLogger("quorumlog.client")
@@ -62,7 +63,7 @@ class Receipts:
     def __init__(self, inbox: Undrained) -> None:
         self.inbox = inbox
         self.positions: dict[int, int] = {}
-        self.batches: dict[int, Batch] = {}  # written after `positions`: other threads read both
+        self.batches: dict[int, Batch | MixedBatch] = {}  # written after `positions`: other threads read both
 
 
 class Delivery:
@@ -73,7 +74,7 @@ class Delivery:
 
     __slots__ = ("_batch", "_position")
 
-    def __init__(self, batch: Batch | Receipts, position: int) -> None:
+    def __init__(self, batch: Batch | MixedBatch | Receipts, position: int) -> None:
         self._batch = batch
         self._position = position  # in the batch; or the ticket
 
@@ -85,9 +86,8 @@ class Delivery:
     @property
     def done(self) -> bool:
         """Whether the record has been acknowledged or has failed."""
-        place = self._batch
-        batch = place if isinstance(place, Batch) else place.batches.get(self._position)
-        return batch is not None and batch.done
+        found = self._located()
+        return found is not None and found[0].done
 
     def __await__(self) -> Generator[Any, None, RecordMetadata]:
         if not self.done:
@@ -96,21 +96,31 @@ class Delivery:
 
     def result(self) -> RecordMetadata:
         """Block until the record is acknowledged. On an event loop, await the delivery instead."""
-        if not self.done:
-            LoopThread.shared().call(self._ended, limit=_limit_of(self._batch))
+        found = self._located()
+        if found is None or not found[0].done:
+            waits_for = self._batch if found is None or isinstance(self._batch, Receipts) else found[0]
+            LoopThread.shared().call(self._ended, limit=_limit_of(waits_for))
+            found = self._located()
+            assert found is not None
+        batch, position = found
+        _wait(batch)
+        return record_outcome(batch, position)
+
+    def _located(self) -> tuple[Batch | MixedBatch, int] | None:
+        """Return the batch that has the record now and its position there, or None if none has it yet."""
         place, at = self._batch, self._position
-        if not isinstance(place, Batch):
-            at, place = place.positions[at], place.batches[at]
-        _wait(place)
-        return record_outcome(place, at)
+        if isinstance(place, Receipts):
+            if (batch := place.batches.get(at)) is None:
+                return None
+            at, place = place.positions[at], batch
+        return (place, at) if isinstance(place, Batch) else place.place_of(at)
 
     async def _ended(self) -> None:
-        place = self._batch
-        if not isinstance(place, Batch):
-            _check_home(place.inbox.home)
-            place.inbox.drain()
-            place = place.batches[self._position]
-        await ended(place)
+        if isinstance(self._batch, Receipts):
+            _check_home(self._batch.inbox.home)
+            self._batch.inbox.drain()
+        while (found := self._located()) is not None and not found[0].done:  # twice, if its batch is split
+            await ended(found[0])
 
 
 class BatchDelivery:
@@ -141,8 +151,10 @@ class BatchDelivery:
         return batch_outcome(self._batch)
 
 
-def record_outcome(batch: Batch, position: int) -> RecordMetadata:
+def record_outcome(batch: Batch | MixedBatch, position: int) -> RecordMetadata:
     """Return the metadata of a record whose batch has finished, or raise the batch's error."""
+    if isinstance(batch, MixedBatch):
+        return batch.metadata_of(position) if batch.done else record_outcome(*batch.place_of(position))
     if batch.parts is not None:
         part, position = batch.place_of(position)
         batch.mark_told(int(part.error is not None))
@@ -175,7 +187,7 @@ def _raise_error(batch: Batch, records: int) -> NoReturn:
         raise
 
 
-def _wait(batch: Batch) -> None:
+def _wait(batch: Batch | MixedBatch) -> None:
     """Block the calling thread until a batch is acknowledged or has failed, and its callbacks have run."""
     if not batch.done:
         LoopThread.shared().call(ended, batch, limit=_limit_of(batch))
@@ -183,7 +195,7 @@ def _wait(batch: Batch) -> None:
         batch.callbacks.wait()
 
 
-def _limit_of(place: Batch | Receipts) -> WaitLimit:
+def _limit_of(place: Batch | MixedBatch | Receipts) -> WaitLimit:
     if isinstance(place, Receipts):
         return place.inbox.limit
     return WaitLimit((place.deadline_s - time.monotonic()) * 1000, DeliveryTimeout)
@@ -197,21 +209,21 @@ def _check_home(home: object) -> asyncio.AbstractEventLoop:
     return loop
 
 
-async def ended(batch: Batch) -> None:
-    """Wait until a batch is acknowledged or has failed."""
-    if batch.done:
+async def ended(batch: Batch | MixedBatch) -> None:
+    """Wait until a batch is acknowledged, has failed, or is split."""
+    if batch.state is State.DONE:
         return
     waiter = _check_home(batch.home).create_future()
     batch.waiters.append(waiter)
     try:
         await waiter
     finally:
-        if not batch.done:  # cancelled: repeated waits leave nothing behind
+        if waiter in batch.waiters:  # cancelled: repeated waits leave nothing behind
             batch.waiters.remove(waiter)
 
 
 def add_delivery_callback(
-    on_delivery: OnDelivery, batch: Batch, position: int | None, thread: CallbackThread | None
+    on_delivery: OnDelivery, batch: Batch | MixedBatch, position: int | None, thread: CallbackThread | None
 ) -> None:
     """Register `on_delivery` for one record of a batch, or for all if `position` is None.
 
@@ -224,9 +236,16 @@ def add_delivery_callback(
     batch.listeners.append((on_delivery, position))
 
 
-def _tell(batch: Batch) -> None:
+def move_delivery_callbacks(mixed: MixedBatch) -> None:
+    """Register the callbacks for single records of a mixed batch at the batches into which it was split."""
+    listeners, mixed.listeners = mixed.listeners, []
+    for on_delivery, position in listeners:
+        if position is not None:
+            add_delivery_callback(on_delivery, *mixed.place_of(position), mixed.callbacks)
+
+
+def _tell(batch: Batch | MixedBatch) -> None:
     listeners, batch.listeners = batch.listeners, []
-    failed = RecordMetadata(batch.topic, batch.partition, UNKNOWN_OFFSET, -1, NO_TOKEN, 0, False, "")
     # In a callback thread, sys.exit() would only skip the remaining callbacks.
     caught = Exception if batch.callbacks is None else BaseException
     for on_delivery, run in groupby(listeners, itemgetter(0)):
@@ -234,10 +253,22 @@ def _tell(batch: Batch) -> None:
         with nullcontext() if batch.callbacks is None else lock_of(on_delivery):
             for listener, only in run:
                 for position in range(batch.count) if only is None else (only,):
-                    part, at = (batch, position) if batch.parts is None else batch.place_of(position)
+                    error, record = _told(batch, position)
                     try:
-                        listener(part.error, _record_at(part.first, at) if part.first else failed)
+                        listener(error, record)
                     except caught:
                         log.exception(
-                            "on_delivery failed for a record of %s/%s", batch.topic, batch.partition
+                            "on_delivery failed for a record of %s/%s", record.topic, record.partition
                         )
+
+
+def _told(batch: Batch | MixedBatch, position: int) -> tuple[QuorumlogError | None, RecordMetadata]:
+    """Return the arguments of on_delivery for a record."""
+    if isinstance(batch, MixedBatch):
+        return None, batch.metadata_of(position)
+    part, at = (batch, position) if batch.parts is None else batch.place_of(position)
+    if part.first is not None:
+        return None, _record_at(part.first, at)
+    return part.error, RecordMetadata(
+        batch.topic, batch.partition, UNKNOWN_OFFSET, -1, NO_TOKEN, 0, False, ""
+    )

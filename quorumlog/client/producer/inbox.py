@@ -25,6 +25,7 @@ from quorumlog.client.base.wait_limit import WaitLimit
 from quorumlog.client.connection.layout import PartitionCount
 from quorumlog.client.producer.batch import Batch
 from quorumlog.client.producer.deliveries import Delivery, OnDelivery, Receipts, record_outcome
+from quorumlog.client.producer.mixed import MixedBatch
 from quorumlog.client.producer.outgoing import CheckedRecord
 from quorumlog.client.producer.producer import AsyncProducer
 
@@ -41,13 +42,13 @@ class _Blocked:
     def __init__(self) -> None:
         self.ended = threading.Lock()
         self.ended.acquire()
-        self.outcome: RecordMetadata | Batch | None = None
+        self.outcome: RecordMetadata | Batch | MixedBatch | None = None
         self.position = 0
 
     def done(self) -> bool:
         return self.outcome is not None
 
-    def set_result(self, outcome: RecordMetadata | Batch) -> None:
+    def set_result(self, outcome: RecordMetadata | Batch | MixedBatch) -> None:
         self.outcome = outcome
         self.ended.release()
 
@@ -145,7 +146,7 @@ class Inbox:
         self._thread.wait_for(blocked.ended, self.limit)
         outcome = blocked.outcome
         assert outcome is not None
-        return record_outcome(outcome, blocked.position) if isinstance(outcome, Batch) else outcome
+        return outcome if isinstance(outcome, RecordMetadata) else record_outcome(outcome, blocked.position)
 
     def settle(self) -> None:
         """Wait until the event loop has batched all submitted records, unless this thread may not block."""
@@ -212,29 +213,32 @@ class Inbox:
 
     def _place(self, entries: Iterator[_Entry]) -> None:
         place, add_to = self._producer._place, self._producer._core.add_to
-        batch, position, named = None, 0, None  # of the previous record; `named`: its `partition`
+        batch: Batch | MixedBatch
+        reused, named = None, None  # the previous record's batch if this one may join it, and its `partition`
         for entry in entries:
             who, ticket, topic, value, key, headers, partition, stamp, size, count, at, tell, context = entry
+            position, is_hashed = 0, key is not None and partition is None and count > 1
             try:
-                # A batch's first record may advance the partitioner, so reuse the batch only after a later
-                # record.
-                if batch and position and topic == batch.topic and partition is named and tell is None:
-                    position = add_to(batch, value, key, headers, stamp, size)
-                else:
-                    position = 0
-                if not (batch and position):
+                if reused and topic == reused.topic and partition is named and tell is None and not is_hashed:
+                    batch, position = reused, add_to(reused, value, key, headers, stamp, size)
+                if not position:
                     given = topic, (value, key, headers, named := partition, stamp), size, count, at, tell
                     batch, position = place(*given) if context is None else context.run(place, *given)
+                    # A batch's first record may advance the partitioner, so only a later one counts.
+                    reused = batch if position and not is_hashed and isinstance(batch, Batch) else None
             except Exception as bug:  # noqa: BLE001 - its delivery and flush() report it
-                batch, position = self._producer._core.failed_batch(topic, bug), 0
+                batch, position, reused = self._producer._core.failed_batch(topic, bug), 0, None
             if isinstance(who, Receipts):
                 who.positions[ticket] = position
                 who.batches[ticket] = batch
             elif batch.done:
                 who.set_result(batch)
-            else:
+            elif isinstance(batch, Batch):
                 who.position = position
                 batch.waiters.append(who)
+            else:
+                who.position = position
+                batch.senders[position] = who
 
     def _poll(self) -> None:
         if self._entries:

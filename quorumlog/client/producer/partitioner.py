@@ -11,6 +11,7 @@ from quorumlog.client.base.errors import UnknownPartition
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.connection.layout import PartitionCount, Slot
 from quorumlog.client.producer.batch import Batch, State
+from quorumlog.client.producer.mixed import MixedBatch
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.partitioning import partition_of_key
 
@@ -54,7 +55,7 @@ class StickyPartitioner:
 
     def __init__(self, first: int = 0) -> None:
         self._current = first
-        self._batch: Batch | None = None
+        self._batch: Batch | MixedBatch | None = None
 
     def choose(self, key: bytes | None, partitions: int) -> int:
         """Return the partition for a record with this key."""
@@ -73,6 +74,10 @@ class StickyPartitioner:
         if self._batch is not None:
             self.advance()
         self._batch = batch
+
+    def stay_for(self, mixed: MixedBatch) -> None:
+        """Keep the current partition until this mixed batch is sent or split."""
+        self._batch = mixed
 
     def advance(self) -> None:
         """Send further records without a key to the next partition."""
@@ -121,6 +126,11 @@ class PartitionChoice:
     def batch_opened(self, batch: Batch) -> None:
         """Tell the topic's partitioner that a batch was opened."""
         (self._partitioners.get(batch.topic) or self._partitioner(batch.topic)).batch_opened(batch)
+
+    def mixed_keyless(self, topic: str, mixed: MixedBatch) -> None:
+        """Tell the topic's sticky partitioner that the record for which it has just chosen was mixed."""
+        if isinstance(partitioner := self._partitioners.get(topic), StickyPartitioner):
+            partitioner.stay_for(mixed)
 
     def advance(self, topic: str) -> None:
         """Move a topic's sticky partitioner to the next partition."""

@@ -84,6 +84,11 @@ class PartitionStream:
         batch = next((each for each in self.window if not each.done), None)
         return batch or (self.closed[0] if self.closed else self.open)
 
+    @property
+    def is_flowing(self) -> bool:
+        """Whether it has no backlog and no retry, so that it is done after two round trips at most."""
+        return not (self.closed or self.draining or self._repair) and self._waiting() is None
+
     def close_open(self) -> None:
         """Close the open batch to further records."""
         if self.open is not None:

@@ -12,7 +12,7 @@ import pytest
 
 from quorumlog.client import AsyncClient, ProducerRecord
 from quorumlog.client.base import arguments, errors
-from quorumlog.client.producer import core, sender
+from quorumlog.client.producer import requests, sender
 from quorumlog.proto import batch as batch_module
 from quorumlog.proto import encode
 from quorumlog.proto.batch import decode_batch
@@ -214,7 +214,7 @@ async def test_a_request_that_cannot_be_put_together_ends_its_batches_and_no_oth
             raise failures.pop()
         return encode.produce_request(*given)
 
-    monkeypatch.setattr(core, "produce_request", produce_request)
+    monkeypatch.setattr(requests, "produce_request", produce_request)
     async with connect(addresses(cluster)) as client, client.producer() as producer:
         with pytest.raises(errors.EncodingFailed, match="no room"):
             await producer.send("one", b"bad")
