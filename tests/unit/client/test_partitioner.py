@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 from quorumlog.client.producer.batch import Batch, State
 from quorumlog.client.producer.partitioner import StickyPartitioner
 from quorumlog.proto import batch_pb2
-from quorumlog.proto.partitioning import murmur2, partition_of_key
+from quorumlog.proto.partitioning import murmur2, partition_of_key, positive_hashes
 
 # From Kafka's own UtilsTest.testMurmur2, which gives them as signed numbers.
 KAFKA = {
@@ -46,3 +48,12 @@ def test_a_batch_that_follows_a_full_one_sends_what_comes_elsewhere() -> None:
     partitioner.batch_opened(Batch("t", first, 0.0, batch_pb2.CODEC_NONE))
     partitioner.batch_opened(Batch("t", first, 0.0, batch_pb2.CODEC_NONE))
     assert partitioner.choose(None, 3) == (first + 1) % 3
+
+
+def test_keys_that_are_hashed_in_bulk_get_the_same_hashes() -> None:
+    draw = random.Random(1)
+    keys = [draw.randbytes(draw.randrange(24)) for _ in range(500)] + [draw.randbytes(7) for _ in range(2050)]
+    keys += [bytes([byte]) * size for byte in (0, 255) for size in (1, 4, 11, 301)] * 4
+    draw.shuffle(keys)
+    assert positive_hashes(keys) == [murmur2(key) & 0x7FFFFFFF for key in keys]
+    assert positive_hashes([]) == []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import struct
 
 import pytest
@@ -10,7 +11,15 @@ from hypothesis import strategies as st
 
 from quorumlog.proto import batch_pb2, entry_pb2
 from quorumlog.proto.checksum import crc32c, masked
-from quorumlog.proto.entry import BadEntry, append_fragment, command_fragment, entry_parts, parse_entry
+from quorumlog.proto.entry import (
+    BadEntry,
+    append_fragment,
+    appends_fragment,
+    command_fragment,
+    entry_parts,
+    parse_entry,
+)
+from quorumlog.proto.packed import PackedBatch, PackedColumns
 
 
 def create(name: str) -> entry_pb2.Command:
@@ -58,3 +67,39 @@ def test_the_fragment_of_an_append_is_that_of_protobuf(topic_id, partition, delt
     append = entry_pb2.Append(topic_id=topic_id, partition=partition, batch=header)
     command = entry_pb2.Command(operations=[entry_pb2.Operation(append=append)])
     assert append_fragment(topic_id, partition, header.SerializeToString()) == command_fragment(command)
+
+
+def test_a_command_that_is_joined_from_pieces_parses_as_the_one_that_protobuf_builds() -> None:
+    draw = random.Random(1)
+
+    def numbers(bits: int, *, signed: bool = False) -> list[int]:
+        return [
+            draw.getrandbits(draw.choice([0, 1, 7, 8, 15, bits])) * draw.choice([1, -1 if signed else 1])
+            for _ in range(300)
+        ]
+
+    columns = PackedColumns(
+        *(numbers(16), numbers(32), numbers(32), [draw.randrange(3) for _ in range(300)]),
+        *(
+            numbers(63, signed=True),
+            numbers(63, signed=True),
+            numbers(64),
+            numbers(32),
+            numbers(32),
+            numbers(32),
+        ),
+        [bytes(size) for size in numbers(16)],
+    )
+    topic_ids = range(2**50, 2**50 + 2**16)
+    expected = entry_pb2.EntryHeader(commands=[{}])
+    for batch in map(PackedBatch, *columns):
+        header = {
+            "encoding": 1,
+            "count": batch.record_count,
+            "span": batch.record_count,
+            "body_size": len(batch.body),
+            **{name: getattr(batch, name) for name in PackedBatch._fields[3:-1]},
+        }
+        append = {"topic_id": topic_ids[batch.topic_index], "partition": batch.partition, "batch": header}
+        expected.commands[0].operations.add(append=append)
+    assert entry_pb2.EntryHeader.FromString(appends_fragment(topic_ids, columns)) == expected

@@ -147,6 +147,12 @@ def test_an_entry_is_bounded_in_commands(
     assert len(proposals.next_group()) == 2
 
 
+def test_an_entry_is_bounded_in_operations(proposals: ProposalSet) -> None:
+    for _ in range(3):
+        proposals.offer(Proposal(b"x", operation_count=module.GROUP_COUNT_MAX // 2), 1.0, lambda _: None)
+    assert len(proposals.next_group()) == 2
+
+
 def test_an_index_that_comes_again_in_another_term_is_another_entry(
     proposals: ProposalSet, caller: Caller
 ) -> None:
