@@ -18,6 +18,7 @@ import random
 import sys
 import threading
 import time
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, TextIO
@@ -27,6 +28,7 @@ import grpc.aio
 from quorumlog.client import AsyncClient
 from quorumlog.client.base.errors import ConnectionFailed, QuorumlogError
 from quorumlog.proto import batch, service_pb2, service_pb2_grpc
+from quorumlog.proto.partitioning import partition_of_key
 from tests.explore.chaos import (
     compaction,
     kafka_clients,
@@ -41,6 +43,7 @@ from tests.explore.chaos.incremental_clients import IncrementalGroup
 from tests.support.tokens import raft_index_of, token_of
 
 UNDER_WAY_MAX = 64  # records or batches of one producer
+BURST_RECORDS = 6  # on average
 READ_TIMEOUT_S = 5.0
 _CHANNEL_OPTIONS = (
     ("grpc.max_receive_message_length", 20 * 1024 * 1024),
@@ -102,9 +105,12 @@ class Worker:
 
 
 async def produce(worker: Worker, role: dict[str, Any]) -> None:
-    """Batches of up to `batch` records (0: single ones, which the client batches), `rate` a second."""
+    """Batches of up to `batch` records (0: single ones, which the client batches), `rate` a second.
+
+    Single records come in bursts, and most have a key in place of a partition, so that the client mixes them.
+    """
     name, size, padding = role["name"], role["batch"], role["padding"]
-    number = 0
+    number, keys, burst = 0, _keys_of(worker.places), 1 if size else BURST_RECORDS
     under_way = asyncio.Semaphore(UNDER_WAY_MAX)
     async with worker.client(role["route"]) as client:
         producer = client.producer(compression_type=role.get("compression"))
@@ -117,6 +123,8 @@ async def produce(worker: Worker, role: dict[str, Any]) -> None:
             invoked_s = time.monotonic()
             if size:
                 submitted = producer.submit_many(topic, values, partition)
+            elif worker.dice.random() < 0.8:
+                submitted = _one(producer.submit(topic, values[0], keys[topic, partition]))
             else:
                 submitted = _one(producer.submit(topic, values[0], partition=partition))
             write = Write(name, topic, partition, number, count, invoked_s, 0.0, Outcome.INFO)
@@ -124,7 +132,8 @@ async def produce(worker: Worker, role: dict[str, Any]) -> None:
             waiting.add(task)
             task.add_done_callback(waiting.discard)
             number += count
-            await worker.pause(worker.dice.expovariate(role["rate"]))
+            if worker.dice.random() < 1 / burst:
+                await worker.pause(worker.dice.expovariate(role["rate"] / burst))
         if waiting:
             await asyncio.wait(waiting, timeout=worker.finish_s)
         for task in waiting:
@@ -132,6 +141,15 @@ async def produce(worker: Worker, role: dict[str, Any]) -> None:
         await asyncio.gather(*waiting, return_exceptions=True)
         with contextlib.suppress(QuorumlogError, TimeoutError):
             await asyncio.wait_for(producer.close(), 1.0)
+
+
+def _keys_of(places: Sequence[Place]) -> dict[Place, bytes]:
+    """Return a key for each partition."""
+    keys: dict[Place, bytes] = {}
+    for topic, count in Counter(topic for topic, _ in places).items():
+        for key in (b"%d" % number for number in range(30 * count)):
+            keys.setdefault((topic, partition_of_key(key, count)), key)
+    return keys
 
 
 async def _one(submitted: Awaitable[Any]) -> list[Any]:

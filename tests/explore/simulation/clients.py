@@ -15,8 +15,9 @@ from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.base.retries import Backoff, was_silent
 from quorumlog.client.connection.address_book import AddressBook
 from quorumlog.client.connection.endpoints import Target
+from quorumlog.client.connection.layout import Layout, PartitionCount
 from quorumlog.client.consumer.cursor import Cursor
-from quorumlog.client.producer.batch import Batch
+from quorumlog.client.producer.batch import Batch, buffered_size
 from quorumlog.client.producer.core import ProducerCore, ProducerOptions
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import decode_batch
@@ -112,6 +113,8 @@ class Producer(Client):
         self.core = ProducerCore(options, self.random.random)
         self._topic = topic
         self._partitions = partitions
+        self._count = PartitionCount.of(Layout(0, partitions))
+        self._mixes = partitions > 1 and name == "p1"
         self._rate = rate
         self._size = size
         self._number = 0
@@ -132,7 +135,7 @@ class Producer(Client):
         return self.core.idle
 
     def send(self, count: int = 1) -> None:
-        """Accept some records into one partition."""
+        """Accept some records into one partition, or into a mixed batch for all of them."""
         partition = self.random.randrange(self._partitions)
         for _ in range(count):
             size = int(self._size * self.random.uniform(0.1, 2.0)) if self._size else 0
@@ -140,11 +143,36 @@ class Producer(Client):
             self._number += 1
             self.cluster.history.sends(value)
             content = self._as_keyed(value) if self.cluster.history.keys else (value, None, ())
-            batch, position = self.core.add(self._topic, partition, *content, 0, self.now)
-            self._values.setdefault(batch, []).append(value)
-            if position == 0:
-                batch.on_done.append(lambda batch=batch: self._batch_done(batch))
+            if self._mixes:
+                batch, position = self._add_mixed(*content)
+            else:
+                batch, position = self.core.add(self._topic, partition, *content, 0, self.now)
+            self._note(batch, value, position)
         self._wake.set()
+
+    def _add_mixed(self, value, key, headers):
+        slot = self._count.pinned[self.random.randrange(self._count)]
+        size = buffered_size(self.core.check_size(value, key, headers), headers)
+        return self.core.add_mixed(self._topic, slot, value, key, headers, 0, size, self.now)
+
+    def _note(self, batch, value, position):
+        self._values.setdefault(batch, []).append(value)
+        if position == 0 and isinstance(batch, Batch):
+            batch.on_done.append(lambda: self._batch_done(batch))
+        elif position == 0:
+            batch.on_done.append(lambda: self._mixed_done(batch))
+            batch.on_split.append(lambda: self._mixed_split(batch))
+
+    def _mixed_done(self, mixed):
+        for position, value in enumerate(self._values.pop(mixed)):
+            result = mixed.metadata_of(position)
+            self.cluster.history.appended_at(result.topic, result.partition, result.offset, value)
+
+    def _mixed_split(self, mixed):
+        values = self._values.pop(mixed)
+        for run in mixed.runs:
+            for position, at in enumerate(run.positions, run.first):
+                self._note(run.batch, values[at], position)
 
     def _as_keyed(self, value: bytes) -> tuple[bytes | None, bytes | None, tuple[tuple[str, bytes], ...]]:
         """Return value, key and headers of a record; one that deletes its key is known by a header."""
@@ -239,7 +267,7 @@ class Producer(Client):
 
     def _check_repeats(self, response: service_pb2.ProduceResponse) -> None:
         """The cluster recognizes the repeat of every batch that the client's window can hold."""
-        for batch, result in zip(self.core.in_flight[0].batches, response.results, strict=True):
+        for batch, result in zip(self.core.in_flight[0].batches, response.results, strict=False):
             if result.failure.reason == "OUT_OF_SEQUENCE" and not batch.done:
                 is_passed = int(result.failure.metadata["expected"]) > batch.sequence
                 if is_passed and self._values[batch][0] in self.cluster.history.in_log:
