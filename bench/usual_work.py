@@ -176,6 +176,7 @@ class KeyedWork:
         for count in 1, 100, 1000:
             self.cases[f"keyed-replay-{count}"] = partial(self._replay, [f"keyed-{count}"], count, KEYED_EACH)
             self.cases[f"keyed-first-{count}"] = partial(self._replay, [f"few-{count}"], count, 1)
+            self.cases[f"keyed-send-{count}"] = partial(self._send, f"send-{count}", count)
             self.cases[f"keyed-tail-{count}"] = partial(self._tail, f"tail-{count}", count)
         topics = [f"topics-{number}" for number in range(100)]
         self.cases["keyed-topics-100"] = partial(self._replay, topics, 1, KEYED_EACH)
@@ -186,6 +187,12 @@ class KeyedWork:
                 await self._producer.send(random.choice(topics), VALUE, key=random.randbytes(8))
 
         await asyncio.gather(*(one() for _ in range(CONCURRENT)))
+
+    async def _send(self, topic: str, partitions: int) -> int:
+        await self._client.ensure_topic(topic, partitions)
+        self._work.began_s = time.perf_counter()
+        await self._write([topic], SENDS_EACH)
+        return CONCURRENT * SENDS_EACH
 
     async def _replay(self, topics: list[str], partitions: int, sends_each: int) -> int:
         if topics[0] not in self._written:

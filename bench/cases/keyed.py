@@ -8,12 +8,15 @@ import statistics
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final, TypeAlias
 
+import confluent_kafka
 import grpc.aio
 
 from bench import machine
+from bench.cases.kafka import kafka_cluster
 from bench.load.stamps import stamp
 from bench.load.workers import Workers, client_cores, workers
 from bench.measure import Sample, Series
@@ -31,8 +34,9 @@ REPLAYS: Final = (
 )
 HISTORIES: Final = "keyed-history-100", "keyed-history-100-cold"
 STREAMS: Final = "keyed-stream-1", "keyed-stream-100", "keyed-stream-1000"
+KAFKA_STREAMS: Final = "keyed-kafka-16", "keyed-kafka-100"
 
-_ONE: Final = "one partition"
+ONE: Final = "one partition"
 _COROUTINES, _SENDS_EACH = 64, 280
 _FEW = 10
 _HISTORY_RECORDS, _HISTORY_BYTES, _HISTORY_AT_ONCE = 400_000, 300, 128
@@ -41,12 +45,13 @@ _PER_S, _STREAM_S, _STREAM_BYTES = 5_000, 4, 1024
 _Submit: TypeAlias = Callable[[int, bytes], Awaitable[Awaitable[object]]]  # takes a key and a value
 
 
-def _key() -> bytes:
+def random_key() -> bytes:
+    """Return a key of ten digits."""
     return b"%010d" % random.getrandbits(32)
 
 
 def _beside_one(run: Run, ours: Ours, case: str, unit: str, many: Series, one: Series, what: str) -> Result:
-    return run.result(case, unit, "higher", {ours.name: many, _ONE: one}, Sides(ours), what)
+    return run.result(case, unit, "higher", {ours.name: many, ONE: one}, Sides(ours), what)
 
 
 async def replays(run: Run) -> Sequence[Result]:
@@ -61,7 +66,7 @@ async def replays(run: Run) -> Sequence[Result]:
             topic, few = await ours.target(partitions), await ours.target(partitions)
             await _write_concurrently(producer, [topic])
             for _ in range(_FEW):
-                await producer.send(few, bytes(100), key=_key())
+                await producer.send(few, bytes(100), key=random_key())
             works[f"replay-{partitions}"] = partial(_replay, ours, [topic], count)
             works[f"first-{partitions}"] = partial(_start, ours, few)
             if partitions < 1000:
@@ -88,7 +93,7 @@ async def replays(run: Run) -> Sequence[Result]:
 async def _write_concurrently(producer: AsyncProducer, topics: Sequence[str]) -> None:
     async def write() -> None:
         for _ in range(_SENDS_EACH):
-            await producer.send(random.choice(topics), bytes(100), key=_key())
+            await producer.send(random.choice(topics), bytes(100), key=random_key())
 
     await asyncio.gather(*(write() for _ in range(_COROUTINES)))
 
@@ -131,7 +136,7 @@ async def histories(run: Run) -> Sequence[Result]:
             topic = await ours.target(partitions)
             for _ in range(_HISTORY_RECORDS // _HISTORY_AT_ONCE):
                 for _ in range(_HISTORY_AT_ONCE):
-                    await producer.submit(topic, bytes(_HISTORY_BYTES), key=_key())
+                    await producer.submit(topic, bytes(_HISTORY_BYTES), key=random_key())
                 await producer.flush()
             works[f"cold-{partitions}"] = partial(cold, topic)
             works[f"warm-{partitions}"] = partial(_replay, ours, [topic], _HISTORY_RECORDS)
@@ -151,13 +156,27 @@ async def streams(run: Run) -> Sequence[Result]:
         return [await _stream(run, sides, case) for case in STREAMS]
 
 
-async def _stream(run: Run, sides: Sides, case: str) -> Result:
+async def kafka_streams(run: Run) -> Sequence[Result]:
+    """Measure the same with confluent-kafka as the producer and as the consumer."""
+    async with run.sides("nats") as sides, kafka_cluster(run) as (ours, config):
+        await asyncio.gather(
+            *(sides.ours.stop(node.node_id) for node in sides.ours.nodes)
+        )  # it has no listener
+        return [await _stream(run, replace(sides, ours=ours), case, config) for case in KAFKA_STREAMS]
+
+
+async def _stream(run: Run, sides: Sides, case: str, kafka: dict[str, Any] | None = None) -> Result:
     partitions = int(case.rpartition("-")[2])
     async with AsyncExitStack() as stack:
         works: dict[str, Once] = {}
         for side in sides:
-            target, submit = await stack.enter_async_context(_writer(side, partitions))
-            job = {"job": "follow", "kind": side.kind, "addresses": await side.addresses(), "target": target}
+            kind, addresses = side.kind, await side.addresses()
+            if side is sides.ours and kafka is not None:
+                kind, addresses = "kafka", [kafka["bootstrap.servers"]]
+                target, submit = _kafka_writer(kafka, await sides.ours.target(partitions))
+            else:
+                target, submit = await stack.enter_async_context(_writer(side, partitions))
+            job = {"job": "follow", "kind": kind, "addresses": addresses, "target": target}
             works[side.name] = partial(_deliver, submit, await stack.enter_async_context(workers(1, job)))
         series = await run.in_turn(works)
     what = (
@@ -180,6 +199,20 @@ async def _writer(side: Side, partitions: int) -> AsyncIterator[tuple[str, _Subm
     topic = await side.target(partitions)
     async with side.client.producer() as producer:
         yield topic, lambda key, value: producer.submit(topic, value, key=b"%d" % key)
+
+
+def _kafka_writer(config: dict[str, Any], topic: str) -> tuple[str, _Submit]:
+    producer = confluent_kafka.Producer(config)
+    producer.list_topics(topic)
+    unawaited = asyncio.get_running_loop().create_future()  # the reader's count proves the delivery
+    unawaited.set_result(None)
+
+    async def submit(key: int, value: bytes) -> Awaitable[object]:
+        producer.produce(topic, value, b"%d" % key)
+        producer.poll(0)
+        return unawaited
+
+    return topic, submit
 
 
 async def _deliver(submit: _Submit, reader: Workers) -> Sample:

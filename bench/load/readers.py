@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from typing import TypeAlias
 
 from nats.aio.msg import Msg
@@ -49,6 +49,25 @@ async def _member(addresses: Sequence[str], target: str) -> AsyncIterator[Read]:
 
 
 @asynccontextmanager
+async def _kafka_member(addresses: Sequence[str], target: str) -> AsyncIterator[Read]:
+    """The same with confluent-kafka. It blocks the event loop, so its process can have no other reader."""
+    from confluent_kafka import Consumer  # the other workers start faster without it
+
+    config = {"bootstrap.servers": ",".join(addresses), "group.id": target, "auto.offset.reset": "earliest"}
+    with closing(Consumer({**config, "log_level": 0})) as consumer:
+        consumer.subscribe([target])
+        while not consumer.assignment():
+            consumer.poll(0.1)
+
+        async def read() -> bytes | None:
+            message = consumer.poll(60)
+            assert message is not None
+            return message.value()
+
+        yield read
+
+
+@asynccontextmanager
 async def _nats(addresses: Sequence[str], target: str, suffix: str = "") -> AsyncIterator[Read]:
     """Read a stream by a push consumer, which needs no requests. Each reader uses the next server."""
     async with connected(rotated(addresses, next(_numbers))) as stream:
@@ -81,4 +100,6 @@ def reader(kind: str, addresses: Sequence[str], target: str) -> AbstractAsyncCon
 
 def keyed_reader(kind: str, addresses: Sequence[str], target: str) -> AbstractAsyncContextManager[Read]:
     """Like `reader`, for a topic of many partitions or a stream of many subjects."""
-    return _nats(addresses, target, ".*") if kind == "nats" else _member(addresses, target)
+    if kind == "nats":
+        return _nats(addresses, target, ".*")
+    return _kafka_member(addresses, target) if kind == "kafka" else _member(addresses, target)
