@@ -5,8 +5,9 @@ back through on_response() and on_lost(). The clock and randomness are passed in
 
 - A partition with nothing in flight sends its records immediately. Otherwise, records are batched until the
   response arrives or the batch is full.
-- Small records for many partitions are collected in a mixed batch instead (mixed.py), which waits for all
-  responses. Under a backlog it is split, so that requests are cut by partition and batches stay large.
+- Records for many partitions are collected in a mixed batch first (mixed.py). It is sent whole if nothing
+  else is unfinished, and waits for that if many batches are in flight. Otherwise it is split. So is a
+  backlog, whose requests are then cut by partition, so that its batches stay large.
 - Memory is bounded: `has_capacity` is False once the buffer is full. At most MAX_REQUESTS requests, and
   WINDOW batches per partition, are in flight.
 - Each record finishes once: it is acknowledged, rejected, or times out with an error that says whether it
@@ -76,6 +77,8 @@ MAX_REQUESTS = 8  # in flight at once: enough to fill a 1 ms round trip, few eno
 # A body may take 8 MiB at most, and one record of 1 MiB may come on top of what a batch already holds.
 LARGEST_BATCH_BYTES = 4 * MIB
 
+# With this many batches in flight, a mixed batch waits for their responses, as if each were a request.
+_BUSY_BATCHES = MAX_REQUESTS
 # After a request with several batches of fewer records than this on average, all records are mixed.
 _SCATTERED_RECORDS = 16
 
@@ -665,16 +668,23 @@ class ProducerCore:
         """Return the request for the gathering mixed batch, or else let that batch wait, or split it."""
         is_usual = self.accepts_packed and not self.changed_topics and not self.has_mixed_backlog
         if is_usual and all(stream.is_flowing for stream in self._active.values()):
-            is_lingering = self.options.linger_ms and now_s < self._lingers_until_s(mixed)
-            if self._active or self.in_flight or is_lingering:
+            if self.options.linger_ms and now_s < self._lingers_until_s(mixed):
                 return None
-            if (message := self._encode_mixed(mixed, timeout_ms)) is not None:
+            if self._active or self.in_flight:
+                # It stays held while the responses arrive. Otherwise a busy producer would split for ever.
+                mixed.is_held = mixed.is_held or self._batches_in_flight() >= _BUSY_BATCHES
+                if mixed.is_held:
+                    return None
+            elif (message := self._encode_mixed(mixed, timeout_ms)) is not None:
                 mixed.state, self._gathering, self._sent_records = State.SENT, None, 0
                 self.in_flight.append(Request(self._next_correlation, [], now_s, len(message)))
                 self._next_correlation += 1
                 return message
         self._split_all()
         return None
+
+    def _batches_in_flight(self) -> int:
+        return sum(len(each.batches or self._mixed[0].grouped()[1]) for each in self.in_flight)
 
     def _encode_mixed(self, mixed: MixedBatch, timeout_ms: int) -> bytes | None:
         """Encode a mixed batch while nothing else is unfinished. Return None if it has to be split."""

@@ -65,6 +65,7 @@ class MixedBatch:
         self.deadline_s = deadline_s  # of its first record
         self.layouts: dict[str, Layout] = {}  # the only one of each topic
         self.state = State.GATHERING
+        self.is_held = False  # it waits until nothing else is unfinished
         self.count = 0
         self.size = 0  # bytes counted against the buffer
         self.done = False

@@ -39,7 +39,7 @@ class Log:
     """What the leader and the state machine do with a batch."""
 
     def __init__(self):
-        self.counts = {"a": 5, "b": 2}
+        self.counts = {"a": 12, "b": 2}
         self.records = defaultdict(tuple)
         self.recent = defaultdict(tuple)  # sequence, count and offset, by producer and partition
 
@@ -247,6 +247,50 @@ class World:
             assert number not in stored
         if not isinstance(error, errors.DeliveryTimeout | errors.OutcomeUnknown):
             assert number in self.rejected, "the refusal of another batch has failed it"
+
+
+async def warm_world():
+    """Return a world whose producer has an id, and knows that the leader accepts packed requests."""
+    world = World(0)
+    world.add()
+    await world.finish()
+    return world
+
+
+def add_pinned(world, partitions):
+    for each in partitions:
+        world.core.add_mixed("a", world.known["a"].pinned[each], b"v", None, (), 0, 65, world.now_s)
+
+
+async def test_a_record_is_sent_at_once_beside_a_few_batches_of_other_partitions():
+    world = await warm_world()
+    for partitions in (0, 1), (2,), (3, 4):
+        add_pinned(world, partitions)
+        await world.send()
+    assert [len(each.batches or each.packed.partitions) for each in world.network] == [2, 1, 2]
+
+
+async def test_behind_many_batches_the_waiting_records_share_one_request():
+    world = await warm_world()
+    for partitions in range(8), (8,), (9, 0):
+        add_pinned(world, partitions)
+        await world.send()
+    assert len(world.network) == 1
+    world.answer()
+    await world.send()
+    assert [list(each.packed.partitions) for each in world.network] == [[8, 9, 0]]
+
+
+async def test_a_record_that_was_split_off_keeps_its_own_deadline():
+    world = await warm_world()
+    add_pinned(world, [0])
+    world.now_s += TIMEOUT_S - 1
+    add_pinned(world, [1])
+    assert world.core.next_event_s(world.now_s) == world.now_s + 1
+    world.core.expire(world.now_s + 1)
+    assert list(world.core.pending()) == [("a", 1, 1)]
+    count, (error,) = world.core.take_undelivered()
+    assert (count, type(error), error.outcome_unknown) == (1, errors.DeliveryTimeout, False)
 
 
 OPTIONS = {
