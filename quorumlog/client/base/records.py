@@ -15,7 +15,9 @@ from quorumlog.proto.batch import BatchColumns
 K = TypeVar("K", default=bytes)  # the types of keys and values: bytes, or a deserializer's results
 V = TypeVar("V", default=bytes)
 
-_RECORDS_AT_ONCE = 16_384  # records() copies columns in chunks: a batch may have millions
+# records() copies the columns in chunks, because a batch may have millions of records. A chunk should stay
+# well below Python's arenas of 1 MiB: otherwise each batch maps a new arena, and takes its page faults.
+_RECORDS_AT_ONCE = 1024
 _EPOCH = dt.datetime.fromtimestamp(0, dt.UTC)
 _EARLIEST = dt.datetime.min.replace(tzinfo=dt.UTC)
 _LATEST = dt.datetime.max.replace(tzinfo=dt.UTC)

@@ -88,3 +88,17 @@ def test_a_record_has_everything_that_was_sent() -> None:
     assert first.datetime.year == 1970
     assert batch.keys == [b"k", None]
     assert list(batch.timestamps_ms) == [5, 6]
+
+
+def test_the_records_of_a_large_batch_keep_their_own_fields() -> None:
+    """Its columns are copied in chunks, and the range to read begins and ends inside one."""
+    sent = [
+        Record(b"v%d" % number, b"k%d" % number, (("h", b"%d" % number),), number) for number in range(3000)
+    ]
+    header, body = encode_batch(sent)
+    response = service_pb2.FetchResponse()
+    response.batches.add(base_offset=0, append_time_ms=7, header=header, body=body)
+    (batch,) = take(Cursor("t", 0, position=5, end=2900), response)
+    read = [Record(each.value, each.key, each.headers, each.timestamp_ms) for each in batch.records()]
+    assert read == sent[5:2900]
+    assert [each.offset for each in batch.records()] == list(range(5, 2900))
