@@ -281,10 +281,14 @@ class AsyncConsumer(Surface, Generic[K, V]):
         try:
             if self._membership is not None and self._membership.needs_turn():
                 await self._membership.turn()  # first: a rebalance may replace the records meanwhile
-            while not self._core.handover.records:
+            handover = self._core.handover
+            while not handover.records:
                 if not await self._taken(partial(self._core.hand_over, _AT_ONCE, _AT_ONCE_BYTES)):
                     raise StopAsyncIteration
-            return next(self._core.handover.unread)
+            # Only the blocking consumer has other threads, and needs the slower atomic step of `unread`.
+            record = handover.records.popleft()
+            handover.in_flight.append(record)
+            return record
         except QuorumlogError as error:
             shorten(error)
             raise

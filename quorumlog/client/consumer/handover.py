@@ -46,14 +46,16 @@ class Handover(Generic[K, V]):
     - An application thread takes that step with `for` or `+=`, and then returns without calling anything.
       Python raises KeyboardInterrupt when a call ends, and the record would be lost. That rules out next(),
       popleft(), and the release of a lock.
+    - An application that runs on the event loop shares the queue with no other thread. It pops a record and
+      appends it to `in_flight` in two plain steps, which is faster.
     """
 
     __slots__ = (
         "_batch",
-        "_given",
         "_is_concluded",
         "_traversal",
         "first",
+        "in_flight",
         "is_looping",
         "is_watched",
         "lacks_progress",
@@ -68,7 +70,7 @@ class Handover(Generic[K, V]):
         self._traversal: Traversal | None = None  # of the latest batch
         self._is_concluded = False
         self.lacks_progress = False  # the application exited normally without processing its first delivery
-        self._given: deque[_Delivery[K, V] | None] = deque([None], maxlen=1)
+        self.in_flight: deque[_Delivery[K, V] | None] = deque([None], maxlen=1)  # holds `given`
         self._batch: deque[RecordBatch] = deque()  # a new one for each batch
         self.records: deque[Record[K, V]] = deque()
         # Each step gives the next record to the application, or raises IndexError if none is queued.
@@ -80,11 +82,11 @@ class Handover(Generic[K, V]):
     @property
     def given(self) -> _Delivery[K, V] | None:
         """What the application has received last, until it asks for more."""
-        return self._given[0]
+        return self.in_flight[0]
 
     @given.setter
     def given(self, delivery: _Delivery[K, V] | None) -> None:
-        self._given.append(delivery)
+        self.in_flight.append(delivery)
 
     @property
     def batch(self) -> RecordBatch | None:
@@ -93,7 +95,7 @@ class Handover(Generic[K, V]):
 
     def _giving(self, queue: deque[Any]) -> Iterator[Any]:
         # append() returns None, so the filter lets every item pass.
-        return filterfalse(self._given.append, _popping(queue))
+        return filterfalse(self.in_flight.append, _popping(queue))
 
     # In an application thread.
 
@@ -101,7 +103,7 @@ class Handover(Generic[K, V]):
         """Remove and return up to `count` of the queued records, in order."""
         given: list[Record[K, V]] = []
         taken = self._tracked(given) if self.is_watched else []
-        self._given.append(given)  # first, so that the records are in it as soon as they leave the queue
+        self.in_flight.append(given)  # first, so that the records are in it as soon as they leave the queue
         try:  # noqa: SIM105 - the exit of suppress() is a call
             given += islice(_popping(self.records), count)
         except IndexError:
