@@ -513,10 +513,13 @@ class AsyncConsumer(Surface, Generic[K, V]):
                 await self._callback_runner.wait()
                 continue
             before = {} if group is None else group.positions()
+            buffered_bytes = self._core.buffered_bytes
             try:
                 taken = take()
             finally:
-                self._reading.run_effects()
+                # Most calls only continue the open batch, which changes nothing for the readers.
+                if self._core.has_effects or self._core.buffered_bytes != buffered_bytes:
+                    self._reading.run_effects()
             if not taken and self._deserializers is not None and self._core.staging.pending:
                 self._callback_runner.deserialize(self._core.staging, self._deserializers)
                 continue

@@ -157,6 +157,11 @@ class ConsumerCore(Generic[K, V]):
         """Stop deserializing records here; leave them in `staging` for a worker thread to deserialize."""
         self._is_deferred, self._deserializers = True, None
 
+    @property
+    def has_effects(self) -> bool:
+        """Whether effects() would return any instructions."""
+        return bool(self._effects)
+
     def effects(self) -> list[Effect]:
         """Return the pending I/O instructions (effects), which the caller must execute in order."""
         effects, self._effects = self._effects, []
