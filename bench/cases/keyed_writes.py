@@ -33,7 +33,7 @@ _FOLLOWERS = 4
 _VALUE = stamp(0.0).ljust(100, b"\0")
 _WORK: Final = {
     "send": f"{_COROUTINES} coroutines each awaiting its write, {_SENDS:,} per repeat",
-    "followed": f"{_COROUTINES} such coroutines, until {_FOLLOWERS} consumers in other processes have all records",
+    "followed": f"{_COROUTINES} coroutines, until {_FOLLOWERS} consumer processes have all records",
     "submit": f"pipelined, one call and one awaited acknowledgement per record, {_SUBMITS:,} per repeat",
 }
 

@@ -19,7 +19,8 @@ DATA_GUARDS = {
         "retention verify*"
     ),
     "unit/client": (
-        "core evidence exit_flush histories interruptions leaving mixed_model outcomes producer slips topic_ids"
+        "core evidence exit_flush histories interruptions leaving mixed_model outcomes producer slips "
+        "topic_ids"
     ),
     "unit/command": "destructive",
     "explore": "kept_seeds",
