@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import sys
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Final, Generic, NamedTuple, TypeAlias, cast
 
@@ -33,8 +33,9 @@ from quorumlog.client.consumer.cursor import Cursor
 from quorumlog.client.consumer.deserializers import Deserializers
 from quorumlog.client.consumer.handover import Handover
 from quorumlog.client.consumer.open_batch import OpenBatch, OpenDecoded
-from quorumlog.client.consumer.run import Run
+from quorumlog.client.consumer.run import Run, Runs
 from quorumlog.client.consumer.staging import Staging
+from quorumlog.client.consumer.tail_runs import TailRuns
 from quorumlog.proto import service_pb2
 from quorumlog.proto.invariants import checked
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, TURN_RECORDS
@@ -148,7 +149,7 @@ class ConsumerCore(Generic[K, V]):
         assert self._failures.partitions <= self.cursors.keys()
         assert set(self.handover.partitions) <= active
         assert self.staging.offsets.keys() <= active
-        assert all(self.cursors[cursor.topic_partition] is cursor for cursor in self._buffer.cursors)
+        assert all(self.cursors[cursor.topic_partition] is cursor for cursor in self._buffer.queued_cursors)
         assert self._obstacle is None or self._obstacle.partition in active
         if self._open is not None and self._open.left:
             assert self._open.partition in active
@@ -263,6 +264,14 @@ class ConsumerCore(Generic[K, V]):
         cursor.arrived_run(run, token)
         self._buffer.put(Fetched(cursor, cursor.unpack_run(run), run.size), was_caught_up=was_caught_up)
 
+    def arrived_tail(self, runs: Runs, cursors: Sequence[Cursor | None], token: Token) -> bool:
+        """Buffer a response's runs together if all are at the end of the log. Return whether it did."""
+        if self._deserializers is not None or not self._buffer.takes_tail(runs.offsets_before[-1]):
+            return False
+        if (tail := TailRuns.accept(runs, cursors, token)) is not None:
+            self._buffer.put_tail(tail)
+        return tail is not None
+
     def ended(self, cursor: AnyCursor, error: QuorumlogError | None) -> None:
         """Record that a partition's reading reached the end offset, or failed with `error`."""
         partition = cursor.topic_partition
@@ -341,7 +350,14 @@ class ConsumerCore(Generic[K, V]):
                     continue
                 bytes_left -= self._open.size
                 self._take_from(self._open, taken, max_records - len(taken))
-            elif (taken and bytes_left <= 0) or not self._open_next():
+            elif taken and bytes_left <= 0:
+                break
+            elif self._unpacking is None and self._buffer.has_tail:
+                self._open = None
+                records, body_bytes = self._buffer.take_tail(max_records - len(taken), bytes_left)
+                taken += cast("list[Record[K, V]]", records)
+                bytes_left -= body_bytes
+            elif not self._open_next():
                 break
         if not taken:
             self._raise_obstacle()

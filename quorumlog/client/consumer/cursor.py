@@ -126,11 +126,15 @@ class Cursor:
         if isinstance(content, Encoded):
             for codec in set(content.codecs):
                 _check_codec(f"{self.topic}/{self.partition} at offset {run.base_offset}", codec)
+        self.fetched_until(run.next_offset, run.start_offset, run.high_watermark, token)
+
+    def fetched_until(self, offset: int, start_offset: int, high_watermark: int, token: Token) -> None:
+        """Note that a fetch stream has sent the records before `offset`, with their partition's bounds."""
         if self.strict and self.began is None:
-            self.began = token if self.fetched <= run.start_offset else NO_TOKEN
-        self.fetched = run.next_offset
+            self.began = token if self.fetched <= start_offset else NO_TOKEN
+        self.fetched = offset
         self.may_begin_later = False
-        self.high_watermark = run.high_watermark
+        self.high_watermark = high_watermark
         self.token = token
 
     def _check_deletes(self, response: service_pb2.FetchResponse) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from itertools import accumulate, pairwise, repeat
+from operator import add, sub
 from typing import Final, NamedTuple
 
 from quorumlog.client.base import errors
@@ -173,41 +174,62 @@ class Run(NamedTuple):
         return len(content.values) if isinstance(content, Decoded) else sum(content.counts)
 
 
-def runs_in(columns: service_pb2.BatchRuns) -> Iterator[Run]:
-    """Split a response's columns by partition. Raises DataDamaged."""
-    data, counts = columns.bodies, columns.counts[:]
-    if crc32c_of_bytes(data) != columns.bodies_crc32c:
-        raise errors.DataDamaged("the batches of a response were corrupted in transit")
-    bytes_before = [0, *accumulate(columns.body_sizes[:])]
-    bodies = [data[start:end] for start, end in pairwise(bytes_before)]
-    times_ms = columns.first_timestamps_ms[:], columns.append_times_ms[:]
-    batches = Encoded(
-        counts, columns.spans[:] or counts, *times_ms, columns.encodings, columns.codecs, bodies
-    )
-    batch_counts = columns.batch_counts[:]
-    decoded = _decoded_at_once(batches, len(batch_counts))
-    offsets_before = [0, *accumulate(batches.spans)]
-    for topic, partition, start_offset, high_watermark, base_offset, (first, last) in zip(
-        map(columns.topics[:].__getitem__, columns.topic_numbers[:]),
-        columns.partitions[:],
-        columns.start_offsets[:],
-        columns.high_watermarks[:],
-        columns.base_offsets[:],
-        pairwise(accumulate(batch_counts, initial=0)),
-        strict=True,
-    ):
-        body_bytes = bytes_before[last] - bytes_before[first]
-        before, after = offsets_before[first], offsets_before[last]
-        content = (
-            batches.part(first, last)
-            if decoded is None
-            else decoded.part(first, last, before, after, body_bytes)
+class Runs:
+    """The runs of a response, as columns. Iterating makes a Run of each.
+
+    The lists named `..._before` have totals of the preceding runs, and one more item for all of them.
+    """
+
+    def __init__(self, columns: service_pb2.BatchRuns) -> None:
+        """Raises DataDamaged."""
+        data, counts = columns.bodies, columns.counts[:]
+        if crc32c_of_bytes(data) != columns.bodies_crc32c:
+            raise errors.DataDamaged("the batches of a response were corrupted in transit")
+        body_starts = [0, *accumulate(columns.body_sizes[:])]
+        bodies = [data[start:end] for start, end in pairwise(body_starts)]
+        times_ms = columns.first_timestamps_ms[:], columns.append_times_ms[:]
+        batches = Encoded(
+            counts, columns.spans[:] or counts, *times_ms, columns.encodings, columns.codecs, bodies
         )
-        size = body_bytes + (last - first) * FETCHED_BATCH_BYTES + FETCHED_PARTITION_BYTES
-        next_offset = base_offset + after - before
-        yield tuple.__new__(
-            Run, (topic, partition, start_offset, high_watermark, base_offset, next_offset, content, size)
+        self.topics = list(map(columns.topics[:].__getitem__, columns.topic_numbers[:]))
+        self.partitions = columns.partitions[:]
+        self.start_offsets = columns.start_offsets[:]
+        self.high_watermarks = columns.high_watermarks[:]
+        self.base_offsets = columns.base_offsets[:]
+        self._batches_before = [0, *accumulate(columns.batch_counts[:])]
+        self.bytes_before = list(map(body_starts.__getitem__, self._batches_before))
+        self.offsets_before = list(map([0, *accumulate(batches.spans)].__getitem__, self._batches_before))
+        spans = map(sub, self.offsets_before[1:], self.offsets_before)
+        self.next_offsets = list(map(add, self.base_offsets, spans))
+        self.decoded = _decoded_at_once(batches, len(self.partitions))
+        self._content = self.decoded or batches
+
+    def __iter__(self) -> Iterator[Run]:
+        whole, bytes_before, offsets_before = self._content, self.bytes_before, self.offsets_before
+        places = self.topics, self.partitions
+        offsets = self.start_offsets, self.high_watermarks, self.base_offsets, self.next_offsets
+        for number, (head, (first, last)) in enumerate(
+            zip(zip(*places, *offsets, strict=True), pairwise(self._batches_before), strict=True)
+        ):
+            body_bytes = bytes_before[number + 1] - bytes_before[number]
+            content: Decoded | Encoded
+            if isinstance(whole, Encoded):
+                content = whole.part(first, last)
+            else:
+                content = whole.part(
+                    first, last, offsets_before[number], offsets_before[number + 1], body_bytes
+                )
+            size = body_bytes + (last - first) * FETCHED_BATCH_BYTES + FETCHED_PARTITION_BYTES
+            yield tuple.__new__(Run, (*head, content, size))
+
+    def size_from(self, first: int) -> int:
+        """Return the total `size` of the runs from this one on."""
+        body_bytes = self.bytes_before[-1] - self.bytes_before[first]
+        batch_count, run_count = (
+            self._batches_before[-1] - self._batches_before[first],
+            len(self.partitions) - first,
         )
+        return body_bytes + batch_count * FETCHED_BATCH_BYTES + run_count * FETCHED_PARTITION_BYTES
 
 
 def _decoded_at_once(batches: Encoded, run_count: int) -> Decoded | None:

@@ -22,6 +22,7 @@ from quorumlog.client.admin.tiering import order_repair
 from quorumlog.client.aio import connection_of
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.consumer import core
+from quorumlog.client.consumer.tail_runs import TailRuns
 from quorumlog.embedded.link import LocalStream
 from quorumlog.node import assembly
 from quorumlog.node.reading import remote_cache
@@ -473,6 +474,7 @@ class Model:
         steps = {self.write: 10, self.change: 6, self.read: 6, self.pass_time: 2, self.redact: 2}
         steps |= {self.trim: 1.5, self.end_transaction: 2, self.break_streams: 1, self.lose_object: 1.5}
         steps |= {self.recreate: 0.4, self.add_partition: 0.3, self.seal: 1, self.replay: 1.5}
+        steps |= {self.follow: 3}
         for step in self.random.choices(list(steps), list(steps.values()), k=self.random.randint(2, 10)):
             await step()
         await self.look()
@@ -599,6 +601,19 @@ class Model:
                     await self.look_at_ends()
         await self.look_at_ends()
 
+    async def follow(self):
+        """Write a record to each of a topic's partitions while a consumer waits at their ends."""
+        reader = self.random.choice([each for each in self.readers if isinstance(each, Consuming)])
+        await self.look()
+        await self._drain(reader)
+        name = self.random.choice(list(self.topics))
+        async with self.log.transaction() as transaction:
+            for number in [*range(len(self.topics[name]))] * self.random.randint(1, 2):
+                transaction.send(name, b"%d" % next(self.numbers), b"key", partition=number)
+        await self.look_at_ends()
+        await asyncio.sleep(IDLE_S)
+        await reader.read()
+
     async def end_transaction(self):
         for name in self.some(sorted(self.transactions)):
             self.transactions.remove(name)
@@ -718,6 +733,7 @@ async def cancel(task):
 def counting(reached):
     """Return patches that count the ways in which the node has sent batches."""
     push, send, suspend = FetchStream._push, FetchStream._send, core.ConsumerCore._suspend
+    take = TailRuns.take
 
     def pushed(stream):
         reached["pushes"] += (is_pushed := push(stream))
@@ -727,6 +743,10 @@ def counting(reached):
         reached.update(windows=len(turn.runs) > 1, alone=len(turn.alone), downloads=len(turn.downloading))
         return send(stream, turn)
 
+    def taken(tail, *limits):
+        reached["tails"] += 1
+        return take(tail, *limits)
+
     def suspended(consumer, batch):
         reached["suspensions"] += 1
         suspend(consumer, batch)
@@ -734,6 +754,7 @@ def counting(reached):
     return (
         patch.object(FetchStream, "_push", pushed),
         patch.object(FetchStream, "_send", sent),
+        patch.object(TailRuns, "take", taken),
         patch.object(core.ConsumerCore, "_suspend", suspended),
     )
 
@@ -745,6 +766,8 @@ def run(number, reached):
         stack.enter_context(patch.object(remote_cache, "KEEP_S", 0.01))  # so that streams wait for downloads
         for module in (consume, pager):  # so that a window overflows a page of a whole-topic stream
             stack.enter_context(patch.object(module, "RECORDS_MAX", 25))
+        if number % 2:
+            stack.enter_context(patch("quorumlog.client.consumer.fetching.stream._TAIL_RUNS_MIN", 1))
         stack.enter_context(patch("tests.explore.model.world.TURNS_MAX", 2_000_000))
         store = Store(Path(root) / "store")
         world = World(file_bytes=1, store=store)

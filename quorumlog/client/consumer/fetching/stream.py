@@ -15,7 +15,7 @@ from quorumlog.client.connection.link import ProduceStream, lost, refusal
 from quorumlog.client.consumer.cursor import Cursor
 from quorumlog.client.consumer.fetching.attempts import Attempts, Fetching
 from quorumlog.client.consumer.fetching.stream_state import StreamState
-from quorumlog.client.consumer.run import runs_in
+from quorumlog.client.consumer.run import Runs
 from quorumlog.client.consumer.topic_ends import TopicEnds
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import readable_encodings
@@ -24,6 +24,7 @@ from quorumlog.proto.token import Token
 
 # While responses arrive, the credit is renewed this often. nginx resets a stream after 60 s without requests.
 _RENEW_S: Final = 25.0
+_TAIL_RUNS_MIN: Final = 3  # fewer are faster one by one
 
 
 class _Opened(NamedTuple):
@@ -200,7 +201,15 @@ class FetchStream:
     def _take_runs(self, target: Target, response: service_pb2.FetchStreamResponse) -> None:
         number, token = response.request_number, Token(response.token)
         core, meter, cursor_for = self._fetching.core, self._connection.meter, self.state.cursor_for
-        for run in runs_in(response.runs):
+        runs = Runs(response.runs)
+        if len(runs.partitions) >= _TAIL_RUNS_MIN:
+            cursors = [cursor_for(key, number) for key in zip(runs.topics, runs.partitions, strict=True)]
+            if core.arrived_tail(runs, cursors, token):
+                self._has_progressed = True
+                for run in runs if meter.is_recording else ():
+                    meter.fetched_records(run.topic, run.record_count)
+                return
+        for run in runs:
             if (cursor := cursor_for((run.topic, run.partition), number)) is None:
                 continue
             if meter.is_recording:
