@@ -1,7 +1,7 @@
 """Checks the batches of a packed produce request together, and makes one atomic command of them.
 
 This accepts only what append_request.py would accept without decoding a record, and refuses nothing: if any
-batch is doubtful, the caller checks and proposes all of them one by one. So that module alone decides about
+batch is doubtful, the caller checks all of them one by one. So that module alone decides about
 errors, and a bad batch fails no other.
 """
 
@@ -31,7 +31,7 @@ _CODECS: Final = frozenset(batch_pb2.Codec.values())
 def atomic_proposal(
     packed: service_pb2.PackedBatches, caller: Caller, owner: str, raft_group: RaftGroup, limits: Limits
 ) -> Proposal | None:
-    """Return a command that appends all batches, or None if they must be handled one by one."""
+    """Return a command that appends all batches, or None if they must be checked one by one."""
     if not packed.is_well_formed or not raft_group.encryption.is_off:
         return None
     try:

@@ -6,10 +6,12 @@ from collections import defaultdict
 
 import pytest
 
-from quorumlog.client import AsyncClient, Client, DeliveryTimeout, ProducerRecord, RecordTooLarge
+import quorumlog
+from quorumlog.client import AsyncClient, Client, DeliveryTimeout, GuardFailed, ProducerRecord, RecordTooLarge
 from quorumlog.node.machine.appends import Appends
 from quorumlog.node.machine.producer import producers
 from quorumlog.proto.partitioning import partition_of_key
+from tests.support.keys import files_with, write_keys
 
 PARTITIONS = {"a": 40, "b": 3, "c": 1}
 
@@ -190,6 +192,26 @@ async def test_a_guarded_record_keeps_its_place_among_keyed_ones(own):
             producer.send("b", b"2", keys[1]),
         )
     assert [each.offset for each in results] == [0, 1, 2]
+
+
+async def test_an_encrypted_log_stores_one_command_and_tracks_its_keys(tmp_path):
+    sent = records(100)
+    settings = {"encryption.key_file": write_keys(tmp_path / "keys", bytes(range(32)))}
+    async with quorumlog.open_async(tmp_path / "log", settings=settings) as log:
+        for topic, count in PARTITIONS.items():
+            await log.create_topic(topic, count, key_guards=True)
+        async with log.producer() as producer:
+            await warm(producer)
+            results = await asyncio.gather(*(producer.send("a", b"before", b"%d" % n) for n in range(50)))
+            assert len({each.token for each in results}) <= 2
+            with pytest.raises(GuardFailed) as raised:
+                async with log.transaction() as transaction:
+                    transaction.expect_unchanged("a", key=b"9", offset=results[9].offset)
+                    transaction.send("a", b"late", b"9")
+            assert raised.value.metadata["stale"] == "false"
+            results = await asyncio.gather(*(producer.send(topic, *record) for topic, record in sent))
+        await check(log, sent, results)
+    assert not files_with(tmp_path / "log", b"v" * 200)
 
 
 async def test_records_without_a_key_rotate_among_keyed_ones(own):

@@ -121,7 +121,7 @@ async def test_the_rules_of_a_topic_hold(node, stream):
         "",
         "BATCH_TOO_LARGE",
     ]
-    assert reasons(await stream(packed(batch_of("a"), batch_of("stamped")))) == ["", ""]
+    assert list((await stream(packed(batch_of("a"), batch_of("stamped")))).base_offsets) == [1, 0]
     assert (await node.fetch("stamped", 0)).batches[0].header.first_timestamp_ms > 1
 
 
