@@ -106,6 +106,7 @@ class Membership(Generic[H]):
         self._staying: asyncio.Task[None] | None = None
         self._is_closed = False
         self._has_left = False
+        self._has_last_commit = False  # it was sent with a leave
         self._asked_s = 0.0  # when the application last polled
         self._is_waiting = False  # for records
         self._turned_s = 0.0
@@ -209,16 +210,23 @@ class Membership(Generic[H]):
 
     async def _leave(self) -> None:
         # Without an explicit leave, the other members would have to wait for the lease to expire.
-        while self.holdings and self._is_coming_back:  # noqa: ASYNC110 - seldom, and not for long
-            await asyncio.sleep(_LOOK_S)
-        self._has_left = True
-        if not self._stream.is_open:
-            return
+        while not self._has_left:
+            while self.holdings and self._is_coming_back:  # noqa: ASYNC110 - seldom, and not for long
+                await asyncio.sleep(_LOOK_S)
+            self._has_left = True
+            if self._stream.is_open:
+                await self._send_leave()
+
+    async def _send_leave(self) -> None:
+        """Leave through the open stream. If that breaks before the last commit is confirmed, stay for now."""
+        assert self._staying is not None, "start() must be called before the member leaves its group"
         leave = pb.MemberLeave(keep=bool(self._options.instance_id))
         await self.holdings.prepare_leave(leave)
-        await self._stream.send(pb.MemberMessage(leave=leave))
-        assert self._staying is not None, "start() must be called before the member leaves its group"
-        await asyncio.wait([self._staying])  # the leader ends the stream
+        self._has_last_commit = bool(leave.offsets)
+        with contextlib.suppress(errors.Unavailable):  # the stream's reader gets the cause
+            await self._stream.send(pb.MemberMessage(leave=leave))
+        while self._has_left and not self._staying.done():  # the leader ends the stream
+            await asyncio.wait([self._staying], timeout=_LOOK_S)
 
     # The stream.
 
@@ -236,8 +244,12 @@ class Membership(Generic[H]):
                 await self._run_stream()
             except QuorumlogError as error:
                 log.debug("group %s: %s", self._options.group, error)
+                if self._has_last_commit and isinstance(error, errors.UnknownMember):
+                    return  # the leave has taken effect after all
                 if not await self._survives(error):
                     return
+                if self._has_last_commit:  # without it, processed records would be redelivered
+                    self._has_left = False
             self.holdings.disconnected()
             while not self._news.empty():
                 self._news.get_nowait()  # the next stream resends it, with any changes
@@ -330,7 +342,9 @@ class Membership(Generic[H]):
 
     async def _follow_news(self) -> None:
         while True:
-            await self.holdings.on_message(await self._news.get(), self._begin)
+            message = await self._news.get()
+            if not self._has_last_commit:  # it has rejoined only to leave, perhaps as a new member
+                await self.holdings.on_message(message, self._begin)
 
     # A blocked event loop.
 
