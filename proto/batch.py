@@ -73,6 +73,14 @@ class BatchTooLarge(BatchError):
     """A record or a body exceeds a limit."""
 
 
+class RecordAboveLimit(BatchTooLarge):
+    """A record exceeds its topic's `max_record_bytes`."""
+
+    def __init__(self, problem: str, limit: int) -> None:
+        super().__init__(problem)
+        self.limit = limit
+
+
 @dataclass(frozen=True, slots=True)
 class Record:
     """A record to produce. `None` differs from `b""`: a null value is a tombstone, a null key no key."""

@@ -142,7 +142,7 @@ class Reason(StrEnum):
     """The body was corrupted in transit. Send it again."""
 
     BATCH_TOO_LARGE = "BATCH_TOO_LARGE", Status.INVALID_ARGUMENT
-    """A batch or record exceeds its size limit. Split the batch."""
+    """A batch or record exceeds its size limit. Split the batch. Metadata: max_record_bytes."""
 
     OFFSET_OUT_OF_RANGE = "OFFSET_OUT_OF_RANGE", Status.OUT_OF_RANGE
     """The offset is outside the readable range. Reset to `earliest` or `latest`. Metadata: earliest, latest,

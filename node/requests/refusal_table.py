@@ -97,6 +97,8 @@ def _translated(error: Exception) -> Refused:
         return Refused(Reason.BUSY, str(error))
     if isinstance(error, storage_errors.Corrupt):
         return _damaged(error)
+    if isinstance(error, batch.RecordAboveLimit):
+        return Refused(Reason.BATCH_TOO_LARGE, str(error), (("max_record_bytes", str(error.limit)),))
     for kind, reason in _REASONS:
         if isinstance(error, kind):
             return Refused(reason, str(error))

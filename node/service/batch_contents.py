@@ -9,7 +9,7 @@ from typing import Final, Protocol
 from quorumlog.node.base.conversion_budget import Permit
 from quorumlog.node.base.decoding import HEADER_US, parse_batch
 from quorumlog.proto import batch_pb2
-from quorumlog.proto.batch import BadBatch, BatchTooLarge, ParsedBatch
+from quorumlog.proto.batch import BadBatch, ParsedBatch, RecordAboveLimit
 
 _TRACE: Final = ("traceparent", "tracestate")  # these headers do not count towards a record's size
 _RECORDS_PER_STEP: Final = 4_096
@@ -79,4 +79,5 @@ class BatchContents:
 
 def _check_size(size: int, limit: int) -> None:
     if size > limit:
-        raise BatchTooLarge(f"record too large: at most {limit} bytes in this topic, got {size}")
+        problem = f"record too large: at most {limit} bytes in this topic, got {size}"
+        raise RecordAboveLimit(problem, limit)

@@ -242,12 +242,14 @@ class Batch:
         """Whether the user has named the partition of every record."""
         return all(type(slot) is not Slot or slot.is_pinned for _, slot in self.slots)
 
+    def slot_of_each(self) -> list[int]:
+        """Return the partition that each record came with."""
+        runs = pairwise([*self.slots, (self.count, 0)])
+        return [slot for (at, slot), (end, _) in runs for _ in range(at, end)]
+
     def pinned(self) -> list[bool]:
         """Return for each record whether the user has named its partition."""
-        runs = pairwise([*self.slots, (self.count, 0)])
-        return [
-            type(slot) is not Slot or slot.is_pinned for (at, slot), (end, _) in runs for _ in range(at, end)
-        ]
+        return [type(slot) is not Slot or slot.is_pinned for slot in self.slot_of_each()]
 
     def records(self) -> list[Record]:
         """Return the records of an unfinished batch. That is slow."""

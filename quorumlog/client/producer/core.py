@@ -45,6 +45,7 @@ from quorumlog.client.producer.batch import (
 from quorumlog.client.producer.deliveries import OnDelivery
 from quorumlog.client.producer.mixed import Destination, MixedBatch, Run
 from quorumlog.client.producer.partitioner import Partitioner
+from quorumlog.client.producer.parts import divide_by_size
 from quorumlog.client.producer.requests import Sealed, mixed_request, request_of
 from quorumlog.client.producer.splitting import Splitter
 from quorumlog.client.producer.stream import MAX_SEQUENCE, Identity, PartitionStream
@@ -831,6 +832,15 @@ class ProducerCore:
                 stream.outdated(batch, Layout.of_refusal(error))
             self._layout_changed(batch.topic, Layout.of_refusal(error))
             self.on_outdated(error)
+            return
+        # Only the leader may know a topic's new limit. The records that are within it must not fail.
+        limit = (
+            int(error.metadata.get("max_record_bytes", 0)) if isinstance(error, errors.RecordTooLarge) else 0
+        )
+        if limit and not (batch.done or batch.ambiguous) and (parts := divide_by_size(batch, limit)):
+            rest, too_large = parts
+            too_large.finish(None, error)
+            stream.reduced(batch, rest)
             return
         stream.refused(batch, error)
         if isinstance(error, errors.ProducerFenced):

@@ -1,31 +1,29 @@
 """Moves unsent records to their partitions in a topic's new layout, after it was recreated or has grown.
 
-A batch whose records stay together moves as it is. Otherwise its records go into new batches, its *parts*,
-and it finishes when they all have. So the futures and callbacks that refer to it keep working.
+A batch whose records stay together moves as it is. Otherwise it is divided: see parts.py.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.off_loop import off_loop
 from quorumlog.client.connection.layout import PartitionCount, Slot
-from quorumlog.client.producer.batch import Batch, State, buffered_size
+from quorumlog.client.producer.batch import Batch
 from quorumlog.client.producer.core import ProducerCore
 from quorumlog.client.producer.partitioner import PartitionChoice
+from quorumlog.client.producer.parts import divide
 from quorumlog.proto.batch import Record
-from quorumlog.proto.token import Token
 
 
 class Repartitioner:
-    """Partitions a producer's records again. `observe` gets the session token of each acknowledged part."""
+    """Partitions a producer's records again."""
 
-    def __init__(self, core: ProducerCore, choice: PartitionChoice, observe: Callable[[Token], None]) -> None:
+    def __init__(self, core: ProducerCore, choice: PartitionChoice) -> None:
         self._core = core
         self._choice = choice
-        self._observe = observe
 
     async def run(self) -> bool:
         """Handle one topic whose layout has changed, and return whether one was due."""
@@ -67,14 +65,7 @@ class Repartitioner:
         if isinstance(slots, Exception):
             batch.finish(None, errors.background_failure(f"the partitioner of {batch.topic}", slots))
             return []
-        parts = _moved(batch, records, slots)
-        for part in parts:
-            part.on_done.insert(0, partial(self._part_done, part))
-        return parts
-
-    def _part_done(self, part: Batch) -> None:
-        if part.first is not None:
-            self._observe(part.first.token)
+        return _moved(batch, records, slots)
 
 
 def _moved(batch: Batch, records: Sequence[Record], slots: Sequence[Slot]) -> list[Batch]:
@@ -83,26 +74,4 @@ def _moved(batch: Batch, records: Sequence[Record], slots: Sequence[Slot]) -> li
         batch.partition, batch.slot, batch.layout = int(slots[0]), slots[-1], slots[0].layout
         batch.slots = [(at, slot) for at, slot in enumerate(slots) if not at or slot is not slots[at - 1]]
         return [batch]
-    parts: dict[int, Batch] = {}
-    placed = []
-    for record, slot in zip(records, slots, strict=True):
-        if (part := parts.get(slot)) is None:
-            part = parts[slot] = Batch(batch.topic, slot, batch.deadline_s, batch.codec)
-            part.number = batch.number
-        elif part.slot is not slot:
-            part.takes(slot)
-        size = buffered_size(record.size, record.headers)
-        placed.append((part, part.add(record.value, record.key, record.headers, record.timestamp_ms, size)))
-    batch.parts, batch.state = placed, State.SENT
-    for part in parts.values():
-        part.on_done.append(partial(_part_done, batch, list(parts.values())))
-    return list(parts.values())
-
-
-def _part_done(batch: Batch, parts: Sequence[Batch]) -> None:
-    if not all(part.done for part in parts):
-        return
-    leaves = [batch.place_of(position)[0] for position in range(batch.count)]
-    batch.mark_told(sum(leaf.error is None for leaf in leaves))  # flush() reports only the others
-    error = next((part.error for part in parts if part.error is not None), None)
-    batch.finish(None if error else parts[0].first, error)
+    return list(divide(batch, records, slots, slots).values())

@@ -149,6 +149,16 @@ class PartitionStream:
             self._refused(batch, error)
         self._settle()
 
+    def reduced(self, batch: Batch, rest: Batch) -> None:
+        """Handle the refusal of some of a batch's records. `rest` has the others, and takes its place."""
+        assert not batch.ambiguous
+        self.in_flight -= 1
+        self.window[self.window.index(batch)], rest.sequence = rest, batch.sequence
+        self._again(rest)
+        if self.idempotent:
+            self._repair_later(Repair.RENUMBER, rest.sequence)
+        self._settle()
+
     def unsent(self, batch: Batch) -> None:
         """Handle a batch that was taken but never left this process. It is sent again."""
         self.in_flight -= 1

@@ -79,7 +79,7 @@ class World:
         )
         self.core.on_outdated = lambda error: self.learn(error.metadata["topic"])
         choice = PartitionChoice(SimpleNamespace(random=self.draw.random), None)
-        self.repartitioner = Repartitioner(self.core, choice, lambda token: None)
+        self.repartitioner = Repartitioner(self.core, choice)
         self.log, self.known, self.all_counts = Log(), {}, defaultdict(set)
         for topic in TOPIC_IDS:
             self.learn(topic)

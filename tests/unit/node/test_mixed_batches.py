@@ -7,7 +7,15 @@ from collections import defaultdict
 import pytest
 
 import quorumlog
-from quorumlog.client import AsyncClient, Client, DeliveryTimeout, GuardFailed, ProducerRecord, RecordTooLarge
+from quorumlog.client import (
+    AsyncClient,
+    Client,
+    DeliveryFailed,
+    DeliveryTimeout,
+    GuardFailed,
+    ProducerRecord,
+    RecordTooLarge,
+)
 from quorumlog.node.machine.appends import Appends
 from quorumlog.node.machine.producer import producers
 from quorumlog.proto.partitioning import partition_of_key
@@ -182,6 +190,29 @@ async def test_a_record_above_a_new_limit_fails_no_other_topic(node, own):
         assert [(await deliveries[at]).topic for at in (0, 2)] == ["a", "c"]
 
 
+@pytest.mark.parametrize("options", [{}, {"enable_idempotence": False}, {"max_batch_size": 700}], ids=str)
+async def test_a_record_above_a_new_limit_fails_no_other_of_its_batch(node, own, options):
+    sent = [
+        ("b", ProducerRecord(bytes(50 if n % 17 == 3 else 5), b"%d" % n, timestamp_ms=n)) for n in range(90)
+    ]
+    told = []
+    async with AsyncClient(node.address) as admin, own.producer(**options) as producer:
+        await warm(producer)
+        await admin.alter_topic("b", max_record_bytes=20)
+        deliveries = [
+            await producer.submit(topic, *each, on_delivery=lambda error, _: told.append(type(error)))
+            for topic, each in sent
+        ]
+        with pytest.raises(DeliveryFailed) as raised:
+            await producer.flush()
+    assert raised.value.count == told.count(RecordTooLarge) == 6
+    assert len(told) == 90
+    small = [at for at in range(90) if at % 17 != 3]
+    results = [deliveries[at].result() for at in small]
+    assert own.session_token.covers(max(each.token for each in results))
+    await check(own, [sent[at] for at in small], results)
+
+
 async def test_a_guarded_record_keeps_its_place_among_keyed_ones(own):
     keys = [key for n in range(60) if partition_of_key(key := b"%d" % n, 3) == 1][:2]
     async with own.producer() as producer:
@@ -204,7 +235,7 @@ async def test_an_encrypted_log_stores_one_command_and_tracks_its_keys(tmp_path)
             await warm(producer)
             results = await asyncio.gather(*(producer.send("a", b"before", b"%d" % n) for n in range(50)))
             assert len({each.token for each in results}) <= 2
-            with pytest.raises(GuardFailed) as raised:
+            with pytest.raises(GuardFailed) as raised:  # noqa: PT012 - leaving the block raises it
                 async with log.transaction() as transaction:
                     transaction.expect_unchanged("a", key=b"9", offset=results[9].offset)
                     transaction.send("a", b"late", b"9")
