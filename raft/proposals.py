@@ -226,8 +226,10 @@ class ProposalSet:
         )
         number = 0
         for pending in group:
-            pending.resolve(Committed(index, term, results[number], weaker, times))
-            number += pending.command_count
+            end = number + pending.command_count
+            result = results[number:end] if pending.proposal.reports_each else results[number]
+            pending.resolve(Committed(index, term, result, weaker, times))
+            number = end
 
     def dropped(self, index: int, term: int) -> None:
         """Fail the commands of an entry that another leader replaced. It will never be applied."""

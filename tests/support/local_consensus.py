@@ -393,7 +393,8 @@ class LocalConsensus:
             rolls = any(proposal.rolls for proposal, _ in group)
             results = self._append(KIND_COMMANDS, entry_parts(*prefix, fragments, bodies), rolls=rolls)
             for proposal, landed in group:
-                result, results = results[0], results[proposal.command_count :]
+                own, results = results[: proposal.command_count], results[proposal.command_count :]
+                result = own if proposal.reports_each else own[0]
                 if not landed.done():
                     policy = self.machine.sync_policy
                     landed.set_result(Committed(self.log.last_index, self.term, result, policy))

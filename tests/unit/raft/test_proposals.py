@@ -199,3 +199,13 @@ def test_the_commands_of_one_proposal_share_an_entry_and_count_towards_its_limit
     proposals.committed(1, 1, range(4000), 0)
     assert [each.result for each in caller.outcomes[1:]] == [1000, 2000, 3000]
     assert len(proposals.next_group()) == 1
+
+
+def test_a_proposal_can_ask_for_the_result_of_each_of_its_commands(proposals, caller):
+    for count, reports_each in (2, False), (3, True), (1, True), (1, False):
+        proposals.offer(
+            Proposal(b"", command_count=count, reports_each=reports_each), 1.0, caller.outcomes.append
+        )
+    proposals.proposed(1, 1, proposals.next_group(), 0)
+    proposals.committed(1, 1, list(range(7)), 0)
+    assert [each.result for each in caller.outcomes] == [0, [2, 3, 4], [5], 6]
