@@ -1,6 +1,9 @@
 """Decodes requests. Every length is checked against the remaining bytes before anything is allocated.
 
 No handler needs a tagged field, so all are skipped. A null in a non-nullable array field is read as empty.
+
+An array of structs becomes a list of dictionaries. The exception is a Fetch's partitions, which a consumer
+lists anew for every few records: they become one dictionary with a column for each field.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from typing import Any, Final, TypeAlias
 from quorumlog.node.kafka.codec.schema import Field, Fields, fields_of
 
 ELEMENTS_MAX: Final = 100_000  # array elements and tags per request; a cluster has at most 20,000 partitions
+ELEMENT_BYTES: Final = 256  # the memory of an array element once it is parsed
 _STRING_BYTES_MAX: Final = 32_767
 _FIXED: Final = {
     "bool": "?",
@@ -25,6 +29,7 @@ _FIXED: Final = {
     "timedelta_i64": "q",
     "uuid": "16s",
 }
+_COLUMNAR_STRUCT: Final = "FetchPartition"
 _INT16, _INT32 = struct.Struct(">h"), struct.Struct(">i")
 
 
@@ -35,13 +40,14 @@ class BadRequest(ValueError):
 class Cursor:
     """Reads the fields of a Kafka request in sequence. All methods raise BadRequest on malformed input."""
 
-    __slots__ = ("at", "data", "elements", "elements_max")
+    __slots__ = ("at", "data", "elements", "elements_max", "rows")
 
     def __init__(self, data: bytes, at: int = 0) -> None:
         self.data = data
         self.at = at
         self.elements = 0
-        self.elements_max = ELEMENTS_MAX
+        self.rows = 0  # the elements that were read as columns, which takes next to no time
+        self.elements_max = ELEMENTS_MAX  # not counting those
 
     def unpack(self, layout: struct.Struct) -> tuple[Any, ...]:
         """Read numbers of a fixed size."""
@@ -49,6 +55,14 @@ class Cursor:
 
     def varint(self) -> int:
         """Read an unsigned number of at most five bytes."""
+        data, at = self.data, self.at
+        if at + 1 < len(data):  # nearly all have one or two bytes
+            if (low := data[at]) < 0x80:
+                self.at = at + 1
+                return low
+            if (high := data[at + 1]) < 0x80:
+                self.at = at + 2
+                return low - 0x80 + high * 0x80
         number = 0
         for shift in range(0, 35, 7):
             byte = self.data[self._skip(1)]
@@ -70,8 +84,8 @@ class Cursor:
 
     def view(self, is_flexible: bool) -> memoryview:
         """Read a length-prefixed byte string without copying it. A null value is returned as empty."""
-        size = max(0, self.length(is_flexible))
-        return memoryview(self.data)[self._skip(size) : self.at]
+        size = self.length(is_flexible)
+        return memoryview(self.data)[self._skip(size if size > 0 else 0) : self.at]
 
     def array(self, is_flexible: bool, is_nullable: bool, read: _Read) -> list[Any] | None:
         count = self.length(is_flexible)
@@ -80,9 +94,37 @@ class Cursor:
         self._count(count)
         return [read(self) for _ in range(count)]
 
+    def columns(self, is_flexible: bool, layout: struct.Struct) -> list[tuple[Any, ...]]:
+        """Read an array of structs that have only the numbers of `layout`. Return a tuple for each field."""
+        count = max(0, self.length(is_flexible))
+        self.rows += count
+        self._count(count)
+        start, row_bytes = self.at, layout.size + is_flexible
+        data = self.data[self._skip(count * row_bytes) : self.at]
+        if not is_flexible:
+            return list(zip(*layout.iter_unpack(data), strict=True))
+        if not any(data[layout.size :: row_bytes]):  # no struct has tagged fields
+            return list(zip(*struct.iter_unpack(f"{layout.format}x", data), strict=True))
+        self.at, self.rows, rows = start, self.rows - count, []
+        self._count(0)
+        for _ in range(count):
+            rows.append(self.unpack(layout))
+            self.skip_tags()
+        return list(zip(*rows, strict=True))
+
+    def count(self, is_flexible: bool) -> int:
+        """Read and check the length of an array whose elements the caller reads. A null one is empty."""
+        count: int = self.varint() - 1 if is_flexible else self.unpack(_INT32)[0]
+        if count < 0:
+            return 0
+        self._count(count)
+        return count
+
     def skip_tags(self) -> None:
         """Skip the tagged fields at the end of a struct."""
-        if count := self.varint():
+        if self.at < len(self.data) and not self.data[self.at]:  # nearly always, there are none
+            self.at += 1
+        elif count := self.varint():
             self._count(count)
             for _ in range(count):
                 self.varint()
@@ -95,7 +137,8 @@ class Cursor:
 
     def _count(self, count: int) -> None:
         self.elements += count
-        if self.elements > self.elements_max or count > len(self.data) - self.at:
+        is_too_many = self.elements > ELEMENTS_MAX or self.elements - self.rows > self.elements_max
+        if is_too_many or count > len(self.data) - self.at:
             raise BadRequest(
                 f"array length {count} exceeds the request's size or its limit of {ELEMENTS_MAX} elements"
             )
@@ -140,6 +183,8 @@ def reader_of(kind: Any) -> Callable[[Cursor], Fields]:
 
 
 def _field_reader(field: Field, is_flexible: bool) -> _Read:
+    if field.struct is not None and field.struct.__name__ == _COLUMNAR_STRUCT:
+        return _columns_reader(field.struct, is_flexible)
     item = _item_reader(field, is_flexible)
     if field.is_array:
         return partial(Cursor.array, is_flexible=is_flexible, is_nullable=field.is_nullable, read=item)
@@ -147,6 +192,12 @@ def _field_reader(field: Field, is_flexible: bool) -> _Read:
         marker = struct.Struct(">b")
         return lambda cursor: item(cursor) if cursor.unpack(marker)[0] >= 0 else None
     return item
+
+
+def _columns_reader(kind: Any, is_flexible: bool) -> _Read:
+    codes = {name: _FIXED[each.kafka_type] for name, each in fields_of(kind).items() if not each.is_tagged}
+    layout, empty = struct.Struct(">" + "".join(codes.values())), [()] * len(codes)
+    return lambda cursor: dict(zip(codes, cursor.columns(is_flexible, layout) or empty, strict=True))
 
 
 def _item_reader(field: Field, is_flexible: bool) -> _Read:

@@ -76,13 +76,13 @@ async def old_list_offsets(call: KafkaCall, request: Fields) -> Fields:
 async def old_fetch(call: KafkaCall, request: Fields) -> Fields:
     """Refuse each partition of a Fetch version that has only the old message formats."""
     refusal = _refusal(call, ErrorCode.unsupported_version, OLD_FORMATS) | {"records": b""}
-    check_partition_count(sum(len(topic["partitions"]) for topic in request["topics"]))
+    check_partition_count(sum(len(topic["partitions"]["partition"]) for topic in request["topics"]))
     await asyncio.sleep(min(request["max_wait"], _WAIT_MS_MAX) / 1000)  # some clients retry at once
     return {
         "responses": [
             {
                 "topic": topic["topic"],
-                "partitions": [refusal | {"partition_index": x["partition"]} for x in topic["partitions"]],
+                "partitions": [refusal | {"partition_index": x} for x in topic["partitions"]["partition"]],
             }
             for topic in request["topics"]
         ]

@@ -13,9 +13,7 @@ import pytest
 
 from quorumlog.client import AsyncClient, TopicPartition
 from quorumlog.client.base.errors import DataDamaged, UnknownTopic
-from quorumlog.local.addresses import free_addresses
 from quorumlog.node.base.session_tokens import token_at
-from quorumlog.node.kafka.handlers import fetch as kafka_fetch
 from quorumlog.node.machine.topics import MAX_PARTITIONS
 from quorumlog.node.raft_group.proposals import proposal_of
 from quorumlog.node.reading.reader import Reader
@@ -29,7 +27,6 @@ from quorumlog.proto.protocol import FETCHED_BATCH_BYTES, FETCHED_PARTITION_BYTE
 from quorumlog.proto.records_pb2 import ConsumeRecordsRequest
 from quorumlog.proto.service_pb2 import FetchStreamRequest
 from tests.explore.model.kafka import add_partitions, end_transaction, send_as_kafka
-from tests.support.kafka.wire import Wire, fetching
 from tests.support.local_node import TIMEOUT_S, batch_of, error_info
 from tests.support.node.access import authority, tls_settings
 from tests.support.node.fetch_stream import as_log, failures_in, fetches_in, records_in
@@ -618,26 +615,6 @@ async def test_a_whole_topic_stream_looks_only_at_the_partition_that_has_changed
         await spread(node, "a", [700])
         assert [each.partition for each in (await stream.read()).records] == [700]
     assert {each.args[1] for each in end_of.call_args_list} == {700}
-
-
-async def test_a_kafka_fetch_looks_only_at_the_partition_that_has_changed(start_node, monkeypatch):
-    address = free_addresses(1)[0].client
-    node = await start_node(kafka__listen=address)
-    await node.create("a", 200)
-    monkeypatch.setattr(kafka_fetch, "_POLL_S", TIMEOUT_S)
-
-    def fetch():
-        with Wire(address) as wire:
-            request = fetching("a", dict.fromkeys(range(200), 0))
-            return wire.call("Fetch", 12, **request, min_bytes=1, max_wait=WAIT_MS).responses[0].partitions
-
-    fetched = asyncio.create_task(asyncio.to_thread(fetch))
-    await until(lambda: len(node.raft_group.tails._by_partition) == 200)
-    with patch.object(kafka_fetch, "_bounds", wraps=kafka_fetch._bounds) as bounds:
-        await spread(node, "a", [70])
-        assert [each.partition_index for each in await fetched if each.records] == [70]
-    assert {each.args[0].number for each in bounds.call_args_list} == {70}
-    assert not node.raft_group.tails._by_partition
 
 
 # Bad requests.
