@@ -16,6 +16,7 @@ import itertools
 import socket
 import struct
 from collections import deque
+from contextlib import contextmanager
 from datetime import timedelta
 from functools import cache
 from importlib import import_module
@@ -120,6 +121,7 @@ class Wire:
         self.client_id = client_id
         self._correlations = itertools.count(1)
         self._awaited = deque()
+        self._write = self.socket.sendall
 
     def __enter__(self):
         return self
@@ -142,7 +144,18 @@ class Wire:
     def send_body(self, api, version, raw):
         correlation = next(self._correlations)
         self._awaited.append((correlation, message_class(api, version, "Response")))
-        self.socket.sendall(framed(header(api, version, correlation, self.client_id) + raw))
+        self._write(framed(header(api, version, correlation, self.client_id) + raw))
+
+    @contextmanager
+    def together(self):
+        """Send the block's requests in one write. If that is small, the node gets them in one read."""
+        frames = []
+        self._write = frames.append
+        try:
+            yield
+        finally:
+            self._write = self.socket.sendall
+        self._write(b"".join(frames))
 
     def receive(self):
         """Return the response to the oldest request. Raises Closed."""
