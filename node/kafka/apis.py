@@ -50,7 +50,7 @@ class Api(NamedTuple):
     lists: bool = False  # the response may be large, so a thread encodes it
     feature: Feature = Feature.KAFKA  # it is advertised only if the log has this
     bytes_max: int = FRAME_BYTES_MAX
-    in_flight_max: int = 1  # on one connection
+    in_flight_max: int = 1  # calls on one connection; several Produce requests can share a call
     quotas: tuple[str, ...] = (ASKING,)  # the kinds that it counts against
 
     @property

@@ -43,6 +43,7 @@ NOT_REQUESTED: Final = -(2**31)  # the value of authorized operations that were 
 RESPONSE_BYTES_MAX: Final = 20 * MIB
 _LARGE_RESPONSE_BYTES: Final = 16 * 1024
 HEARTBEATS_US: Final = 8_000
+_JOINING_US: Final = 10_000  # as much as a round of the scheduler
 _ENTRY_BYTES: Final = 64  # an allowance for the fixed fields of a response's entry
 
 
@@ -64,6 +65,8 @@ class ListenerContext:
     building: asyncio.Lock = field(default_factory=asyncio.Lock)
     # The members of a large group send their heartbeats at about the same time.
     heartbeats: TurnAllowance = field(default_factory=lambda: TurnAllowance(HEARTBEATS_US))
+    # A Produce request that joins the one before it has no turn at the scheduler, so this bounds their work.
+    joining: TurnAllowance = field(default_factory=lambda: TurnAllowance(_JOINING_US))
 
     @property
     def feature_level(self) -> int:

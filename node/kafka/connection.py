@@ -2,8 +2,10 @@
 
     frame   size 4 | API key 2 | version 2 | correlation id 4 | client id | tags, if flexible | request
 
-Produce requests are pipelined: they start in order and overlap. Every other request runs alone. While a
-request has to wait, reading pauses, so a connection buffers at most one waiting frame.
+Produce requests are pipelined: they start in order and overlap. Small ones that are already in the buffer
+join the one before them, and share its call: its turn, call slot and handler, and one write for their
+responses. Every other request runs alone. While a request has to wait, reading pauses, so a connection
+buffers little more than one waiting frame.
 """
 
 from __future__ import annotations
@@ -15,12 +17,12 @@ import socket
 import ssl
 import struct
 from collections import deque
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from time import perf_counter
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.kafka.apis import (
@@ -34,13 +36,15 @@ from quorumlog.node.kafka.apis import (
 )
 from quorumlog.node.kafka.call import RESPONSE_BYTES_MAX, IdleRequest, KafkaCall
 from quorumlog.node.kafka.codec.errors import ErrorCode
-from quorumlog.node.kafka.codec.reader import BadRequest, Cursor, reader_of
-from quorumlog.node.kafka.codec.schema import Fields, message_class
+from quorumlog.node.kafka.codec.reader import ELEMENT_BYTES, BadRequest, Cursor, reader_of
+from quorumlog.node.kafka.codec.schema import message_class
 from quorumlog.node.kafka.codec.writer import encode, encode_empty
 from quorumlog.node.kafka.connection_state import TRANSITIONS, Event, State
 from quorumlog.node.kafka.forwarder import Forwarder
 from quorumlog.node.kafka.handlers.produce import ProduceHandler
-from quorumlog.node.kafka.produce_stream import FIELDS_BYTES, ProduceStream, read_head
+from quorumlog.node.kafka.produce_joining import JOINED_BYTES, join_following
+from quorumlog.node.kafka.produce_request import read_head, read_topics
+from quorumlog.node.kafka.produce_stream import FIELDS_BYTES, ProduceStream
 from quorumlog.node.kafka.quota_mute import QuotaMute
 from quorumlog.node.kafka.request_order import RequestOrder
 from quorumlog.node.kafka.sasl import Sasl
@@ -60,10 +64,14 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
+_Parsed = TypeVar("_Parsed")
+
 _STREAMED_BYTES: Final = 2 * MIB  # a larger Produce request is handled while it arrives
 _IN_THREAD_BYTES: Final = 8 * 1024  # a larger request is parsed in a thread, which also encodes its response
+_BRIEF_ELEMENTS: Final = (
+    256  # a small request with no more than these is parsed without a thread all the same
+)
 _INLINE_ELEMENTS: Final = 4_096  # a Produce request with more is parsed in a thread
-_ELEMENT_BYTES: Final = 256  # the memory of an array element once it is parsed
 _PIECE_BYTES: Final = 4 * 1024  # a response whose pieces are larger on average is sent without joining them
 _KEYS: Final = 128  # more than Kafka has; in the log, all higher keys count as one
 _SIGN_IN_S: Final = 10.0
@@ -80,7 +88,14 @@ class _Request:
     began_s: float
     charge: Charge
     has_tags: bool = False  # in its response's header
-    response: list[bytes] | None = None  # empty: no response is sent
+    joined: Sequence[int] = ()  # the correlation ids of the Produce requests that share its call
+    frames: list[bytes] | None = None  # of the responses, in pieces; empty: none is sent
+
+    def frame(self, correlation: int, response: list[bytes]) -> list[bytes]:
+        """Return a response with its size and header."""
+        tags = b"\x00" if self.has_tags else b""
+        size = _SIZE.size + len(tags) + sum(map(len, response))
+        return [_RESPONSE_HEADER.pack(size, correlation) + tags, *response]
 
     def __str__(self) -> str:
         return f"{self.api.name} (key {self.api.key}), version {self.version}"
@@ -96,7 +111,7 @@ def _acks_of(frame: bytes, version: int) -> int:
     cursor.string(is_flexible=False)
     if is_flexible := message_class(PRODUCE.name, version, "Request").__flexible__:
         cursor.skip_tags()
-    return int(read_head(cursor, is_flexible)["acks"])
+    return read_head(cursor, is_flexible).acks
 
 
 class KafkaConnection(asyncio.Protocol):
@@ -122,6 +137,7 @@ class KafkaConnection(asyncio.Protocol):
         self._requests: deque[_Request] = deque()  # started, and not yet responded to
         self._stream: ProduceStream | None = None  # it owns the start of the buffer
         self._charge: Charge | None = None  # for the request at the start of the buffer, or the streamed one
+        self._flood: _Request | None = None  # while it is in flight, the next requests gather in the socket
         self._turn: asyncio.Future[None] | None = None  # of the next request, if the scheduler has queued it
         self._admitted = 0  # call slots that it holds at the listener
         self._client_id = ""
@@ -279,8 +295,10 @@ class KafkaConnection(asyncio.Protocol):
             self._on(Event.FINISHED)
         if self.transport.is_closing():
             return
-        # Keep reading while the backlog is small: only a read detects that the client has disconnected.
-        if (pauses := waits and len(self._buffer) > SMALL_BYTES) != self._is_paused:
+        # Keep reading while the backlog is small: only a read detects that the client has disconnected. A
+        # request that holds memory is read to its end, because the budget would take a pause for a stall.
+        gathers = self._flood is not None and self._charge is None
+        if (pauses := gathers or (waits and len(self._buffer) > SMALL_BYTES)) != self._is_paused:
             self._is_paused = pauses
             (self.transport.pause_reading if pauses else self.transport.resume_reading)()
         if self._charge is not None:
@@ -298,7 +316,7 @@ class KafkaConnection(asyncio.Protocol):
 
     def _charge_parsed(self, request: _Request, elements: int) -> None:
         """Add the memory of a request's parsed array elements to its charge. Raises BadRequest."""
-        parsed_bytes = elements * _ELEMENT_BYTES
+        parsed_bytes = elements * ELEMENT_BYTES
         if parsed_bytes > SMALL_BYTES and self._state is not State.ENDED:
             request.charge.correct(min(request.size, FRAME_BYTES_MAX) + parsed_bytes, request.charge.pool)
             if request.charge.overdraws(self._context.services.admission.memory.limit_bytes):
@@ -403,23 +421,38 @@ class KafkaConnection(asyncio.Protocol):
                 self.task.add_done_callback(partial(self._waited, idle[1], call, kind, cursor))
             else:
                 self._start(self._handle(request, call, kind, cursor))
-            return
+        else:
+            self._begin_produce(request, call, cursor)
+
+    def _begin_produce(self, request: _Request, call: KafkaCall, cursor: Cursor) -> None:
+        is_flexible = request.has_tags
+        head = read_head(cursor, is_flexible)
+        self._skips_acks = head.acks == 0
+        handler = ProduceHandler(call, head, partial(self._produced, request))
         if request.size > _STREAMED_BYTES:
-            fields = read_head(cursor, kind.__flexible__)
             self._buffer[:0] = cursor.data[cursor.at :]
             self._charge = request.charge
-            self._stream = ProduceStream(
-                self._buffer, request.size - cursor.at, kind.__flexible__, self.advance
-            )
-            self._start(self._stream.read(fields["topic_data"], self._produce_handler(request, call, fields)))
+            self._stream = ProduceStream(self._buffer, request.size - cursor.at, is_flexible, self.advance)
+            self._start(self._stream.read(handler))
             return
         start, cursor.elements_max = cursor.at, _INLINE_ELEMENTS
         try:
-            handler = self._produce_handler(request, call, reader_of(kind)(cursor))
+            handler.add(read_topics(cursor, is_flexible))
         except BadRequest:  # or too large to parse here
-            self._start(self._produce_slowly(request, call, kind, Cursor(cursor.data, start)))
+            self._start(self._produce_slowly(request, handler, Cursor(cursor.data, start)))
             return
-        self._start(handler.begin())
+        if self._buffer and request.size <= SMALL_BYTES:
+            self._join_following(request, call, handler, cursor.data[_HEADER.size : start])
+        self._start(handler.run())
+
+    def _join_following(self, first: _Request, call: KafkaCall, handler: ProduceHandler, head: bytes) -> None:
+        # They do not queue for memory, so they leave half of the pool to the requests that do.
+        pool = first.charge.pool
+        most = min(JOINED_BYTES, pool.limit_bytes // 2 - pool.used_bytes)
+        joined = join_following(self._buffer, head, call, handler, most, partial(self._is_muted, PRODUCE))
+        first.joined = joined.correlations
+        first.charge.correct(first.size + joined.memory_bytes, pool)
+        self._flood = first if joined.is_flood else None
 
     def _call(self, api: Api, version: int) -> KafkaCall:
         if api.handler is not None:  # the leader validates a write against its current state anyway
@@ -472,12 +505,18 @@ class KafkaConnection(asyncio.Protocol):
             self.close(f"{self._requests[-1] if self._requests else 'a request'}: {error}")
         self.advance()
 
-    async def _parsed(self, request: _Request, kind: Any, cursor: Cursor) -> Fields:
+    async def _parsed(self, request: _Request, read: Callable[[Cursor], _Parsed], cursor: Cursor) -> _Parsed:
+        """Parse a request on the event loop if that is brief, and otherwise in a thread."""
+        start, fields = cursor.at, None
         if len(cursor.data) <= _IN_THREAD_BYTES:
-            fields = reader_of(kind)(cursor)
-        else:
-            executor = self._context.raft_group.executor
-            fields = await asyncio.get_running_loop().run_in_executor(executor, reader_of(kind), cursor)
+            fields = read(cursor)
+        elif len(cursor.data) <= SMALL_BYTES:  # a Fetch of a thousand partitions has few other elements
+            cursor.elements_max = _BRIEF_ELEMENTS
+            with suppress(BadRequest):
+                fields = read(cursor)
+        if fields is None:
+            cursor, executor = Cursor(cursor.data, start), self._context.raft_group.executor
+            fields = await asyncio.get_running_loop().run_in_executor(executor, read, cursor)
         self._charge_parsed(request, cursor.elements)
         return fields
 
@@ -486,7 +525,7 @@ class KafkaConnection(asyncio.Protocol):
         begin_request()
         start = cursor.at
         try:
-            response = await request.api.handler(call, await self._parsed(request, kind, cursor))
+            response = await request.api.handler(call, await self._parsed(request, reader_of(kind), cursor))
             if not response and not call.throttled_ms and isinstance(response, dict):
                 response = [encode_empty(call.response_class)]
             elif isinstance(response, dict):
@@ -519,41 +558,51 @@ class KafkaConnection(asyncio.Protocol):
             self._stop_sign_in_timer()
             self._listener.mark_authenticated(self)
 
-    async def _produce_slowly(self, request: _Request, call: KafkaCall, kind: Any, cursor: Cursor) -> None:
-        await self._produce_handler(request, call, await self._parsed(request, kind, cursor)).begin()
-
-    def _produce_handler(self, request: _Request, call: KafkaCall, fields: Fields) -> ProduceHandler:
-        self._skips_acks = fields["acks"] == 0
-        return ProduceHandler(call, fields, partial(self._produced, request))
+    async def _produce_slowly(self, request: _Request, handler: ProduceHandler, cursor: Cursor) -> None:
+        handler.add(await self._parsed(request, partial(read_topics, is_flexible=request.has_tags), cursor))
+        await handler.run()
 
     # Responses.
 
-    def _produced(self, request: _Request, response: list[bytes] | str) -> None:
-        if isinstance(response, str):  # closing is the only way to report an error with acks=0
-            self.close(f"a write with acks=0 failed: {response}")
-        self._finish(request, [] if isinstance(response, str) else response)
-        if self._buffer or self._state is State.DRAINING:  # not from within the callback of a commit
-            asyncio.get_running_loop().call_soon(self.advance)
+    def _produced(self, request: _Request, responses: list[bytes] | str) -> None:
+        request.frames = []
+        if isinstance(responses, str):  # closing is the only way to report an error with acks=0
+            self.close(f"a write with acks=0 failed: {responses}")
+        elif responses:
+            for correlation, response in zip((request.correlation, *request.joined), responses, strict=True):
+                request.frames += request.frame(correlation, [response])
+        self._send_finished()
+        if self._flood is request:
+            self._flood = None
+        if self._buffer or self._is_paused or self._state is State.DRAINING:
+            asyncio.get_running_loop().call_soon(self.advance)  # not from within the callback of a commit
 
     def _finish(self, request: _Request, response: list[bytes]) -> None:
-        request.response = response
-        requests, durations = self._requests, self._context.services.runner.calls.durations
-        while requests and (pieces := requests[0].response) is not None:
-            done = requests.popleft()
-            done.charge.release()
-            if self._admitted:  # otherwise the connection has ended and released its slots
-                self._end_call()
-            if pieces and self._may_send():
-                self._send(done, pieces)
-            durations[f"Kafka{done.api.name}", "OK"].add(perf_counter() - done.began_s)
+        request.frames = request.frame(request.correlation, response)
+        self._send_finished()
         if self._reserved is not None:
             self._reserved.release()
             self._reserved = None
 
-    def _send(self, request: _Request, pieces: list[bytes]) -> None:
-        tags = b"\x00" if request.has_tags else b""
-        size = _SIZE.size + len(tags) + sum(map(len, pieces))
-        pieces = [_RESPONSE_HEADER.pack(size, request.correlation), tags, *pieces]
+    def _send_finished(self) -> None:
+        """Send, in one write, the responses that wait for no earlier one."""
+        requests, durations = self._requests, self._context.services.runner.calls.durations
+        pieces: list[bytes] = []
+        while requests and (frames := requests[0].frames) is not None:
+            done = requests.popleft()
+            done.charge.release()
+            if self._admitted:  # otherwise the connection has ended and released its slots
+                self._end_call()
+            pieces += frames
+            frames.clear()  # Raft keeps a write's callback, and so its request, until the deadline
+            histogram, duration_s = durations[f"Kafka{done.api.name}", "OK"], perf_counter() - done.began_s
+            for _ in range(1 + len(done.joined)):
+                histogram.add(duration_s)
+        if pieces and self._may_send():
+            self._send(pieces)
+
+    def _send(self, pieces: list[bytes]) -> None:
+        size = sum(map(len, pieces))
         if size > len(pieces) * _PIECE_BYTES:
             self.transport.writelines(pieces)
         else:

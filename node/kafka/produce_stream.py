@@ -8,13 +8,18 @@ response, and cannot know which batches were appended.
 from __future__ import annotations
 
 import asyncio
-import struct
 from collections.abc import Callable
 from typing import Final, TypeVar, cast
 
 from quorumlog.node.kafka.codec.reader import BadRequest, Cursor
-from quorumlog.node.kafka.codec.schema import Fields
-from quorumlog.node.kafka.handlers.produce import ProduceHandler, check_partition_count
+from quorumlog.node.kafka.handlers.produce import ProduceHandler
+from quorumlog.node.kafka.produce_request import (
+    PARTITION_NUMBER,
+    ProducedBatch,
+    ProducedTopic,
+    ProduceRequest,
+    check_partition_count,
+)
 from quorumlog.node.machine.topics import MAX_PARTITIONS
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 
@@ -23,14 +28,6 @@ _T = TypeVar("_T")
 FIELDS_BYTES: Final = 128 * 1024  # the most that the fields before a batch may take
 _NAMES_BYTES_MAX: Final = 256 * MAX_PARTITIONS
 _TAGS_MAX: Final = 16  # per struct; Kafka defines none
-_ACKS_AND_TIMEOUT, _INDEX = struct.Struct(">hi"), struct.Struct(">i")
-
-
-def read_head(cursor: Cursor, is_flexible: bool) -> Fields:
-    """Read the fields of a Produce request that precede its topics."""
-    transactional_id = cursor.string(is_flexible)
-    acks, timeout = cursor.unpack(_ACKS_AND_TIMEOUT)
-    return {"transactional_id": transactional_id, "acks": acks, "timeout": timeout, "topic_data": []}
 
 
 class ProduceStream:
@@ -53,9 +50,9 @@ class ProduceStream:
         self._arrived.set()
         return True
 
-    async def read(self, topics: list[Fields], handler: ProduceHandler) -> None:
-        """Pass each batch to `handler`, and list its partition in `topics`. Raises BadRequest."""
-        is_flexible, partitions, names_bytes = self._is_flexible, 0, 0
+    async def read(self, handler: ProduceHandler) -> None:
+        """Pass each batch to `handler`, and then the request. Raises BadRequest."""
+        request, is_flexible, partitions, names_bytes = ProduceRequest(), self._is_flexible, 0, 0
         check_partition_count(topic_count := await self._fields(lambda at: at.length(is_flexible)))
         for _ in range(topic_count):
             name, count = await self._fields(
@@ -64,19 +61,21 @@ class ProduceStream:
             check_partition_count(partitions := partitions + max(1, count))
             if (names_bytes := names_bytes + len(name)) > _NAMES_BYTES_MAX:
                 raise BadRequest(f"the topic names of a request are limited to {_NAMES_BYTES_MAX} bytes")
-            topics.append({"name": name, "partition_data": []})
-            self.elements = len(topics) + partitions
+            request.topics.append(topic := ProducedTopic(name, []))
+            self.elements = len(request.topics) + partitions
             for _ in range(count):
-                (index,), size = await self._fields(lambda at: (at.unpack(_INDEX), at.length(is_flexible)))
-                topics[-1]["partition_data"].append({"index": index})
+                (number,), size = await self._fields(
+                    lambda at: (at.unpack(PARTITION_NUMBER), at.length(is_flexible))
+                )
                 # One byte above the limit is enough for the validator to refuse the batch.
                 kept = max(0, min(size, BATCH_BYTES_MAX + 1))
-                await handler.append(name, index, memoryview(await self._take(kept)))
+                topic.batches.append(batch := ProducedBatch(number, memoryview(await self._take(kept))))
+                await handler.append_streamed(request, name, batch)
                 await self._skip(size - kept)
                 await self._skip_tags()
             await self._skip_tags()
         await self._skip(self._left)
-        handler.end()
+        handler.end_streamed(request)
 
     async def _skip_tags(self) -> None:
         if self._is_flexible:

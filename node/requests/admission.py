@@ -51,8 +51,8 @@ class Route(enum.Enum):
     # A group of a Records stream, which a follower has forwarded as a call. It waits for its quotas in the
     # queue of the streams. It is refused after a second, but its stream keeps its place for the next attempt.
     FORWARDED_GROUP = enum.auto()
-    # A batch of a Kafka request, whose connection has had its turn. As in Kafka, it never waits for a quota:
-    # it leaves a debt, for which the connection is muted afterwards.
+    # Batches of Kafka requests, whose connection has had its turn. As in Kafka, they never wait for a quota:
+    # the listener has called `owe` for each request, and mutes the connection for the debt afterwards.
     KAFKA = enum.auto()
 
 
@@ -103,7 +103,6 @@ class Admission:
         if not self._has_capacity(owner, size):
             return False
         if route is _KAFKA:
-            self.owe(call, size)
             return True
         if not self._machine.quotas:
             return self.scheduler.try_start()
@@ -141,9 +140,7 @@ class Admission:
             await self.scheduler.wait((type(call), _STREAM))
         if route is _STREAM and self._machine.quotas:
             throttled_ms += await throttle.wait(owner, ASKING, 1, must_yield)
-        if route is _KAFKA:
-            self.owe(call, size)
-        elif self._machine.quotas and not throttle.try_charge(owner, WRITING, size):
+        if route is not _KAFKA and self._machine.quotas and not throttle.try_charge(owner, WRITING, size):
             if find_first is not None and (first := await find_first()) is not None:
                 return Admitted(throttled_ms, first)
             if route is _CALL:

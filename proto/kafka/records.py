@@ -72,7 +72,7 @@ def head_of(body: bytes | memoryview) -> Head:
     """Parse the header fields at the start of a stored Kafka batch. Raises BadBody."""
     if len(body) < HEAD.size:
         raise BadBody(f"truncated Kafka batch: expected at least {HEAD.size} bytes, got {len(body)}")
-    return Head._make(HEAD.unpack_from(body))
+    return tuple.__new__(Head, HEAD.unpack_from(body))  # `_make` takes twice as long
 
 
 def is_compressed(body: bytes) -> bool:

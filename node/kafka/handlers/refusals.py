@@ -10,7 +10,8 @@ from quorumlog.node.kafka.codec.errors import GROUPS, ErrorCode, failure
 from quorumlog.node.kafka.codec.reader import BadRequest
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import admission, outcome
-from quorumlog.node.kafka.handlers.produce import OLD_FORMATS, check_partition_count
+from quorumlog.node.kafka.handlers.produce import OLD_FORMATS
+from quorumlog.node.kafka.produce_request import check_partition_count
 
 _ACLS: Final = "Kafka ACLs are not supported; manage access with `quorumlog grant`"
 _WAIT_MS_MAX: Final = 500

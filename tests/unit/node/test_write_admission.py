@@ -23,11 +23,11 @@ async def node(node):
     return node
 
 
-async def test_a_kafka_write_uses_up_the_quota_but_never_waits_for_it(node):
+async def test_a_kafka_write_never_waits_for_the_quota_that_it_has_used_up(node):
     call = ScriptedStream()
-    for _ in range(2):
-        assert node.admission.try_write(call, SIZE, Route.KAFKA)
+    node.admission.owe(call, SIZE)
     assert not node.admission.throttle.may_pass(call.owner, WRITING, SIZE)
+    assert node.admission.try_write(call, SIZE, Route.KAFKA)
 
 
 async def test_a_write_within_its_quota_is_charged_after_backpressure_even_if_it_is_a_retry(
@@ -52,12 +52,13 @@ async def test_a_retry_of_stored_batches_reports_no_throttle_time(node):
     assert ([each.duplicate for each in retried.results], retried.throttled_ms) == ([True, True], 0)
 
 
-async def test_a_kafka_write_is_charged_after_backpressure(node, monkeypatch):
-    has_capacity = iter([False])
+@pytest.mark.parametrize("has_space", [True, False])
+async def test_a_kafka_write_is_not_charged_again_when_it_is_admitted(node, monkeypatch, has_space):
+    has_capacity = iter([has_space])
     monkeypatch.setattr(node.engine, "has_capacity", lambda *_: next(has_capacity, True))
     call = ScriptedStream()
     await node.admission.admit_write(call, SIZE, Route.KAFKA)
-    assert not node.admission.throttle.may_pass(call.owner, WRITING, SIZE)
+    assert node.admission.throttle.may_pass(call.owner, WRITING, SIZE)
 
 
 async def test_a_write_that_must_wait_for_its_bytes_is_not_counted_as_a_request(node):
