@@ -449,7 +449,7 @@ class KafkaConnection(asyncio.Protocol):
         # They do not queue for memory, so they leave half of the pool to the requests that do.
         pool = first.charge.pool
         most = min(JOINED_BYTES, pool.limit_bytes // 2 - pool.used_bytes)
-        joined = join_following(self._buffer, head, call, handler, most, partial(self._is_muted, PRODUCE))
+        joined = join_following(self._buffer, head, call, handler, most)
         first.joined = joined.correlations
         first.charge.correct(first.size + joined.memory_bytes, pool)
         self._flood = first if joined.is_flood else None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from quorumlog.node.kafka.apis import PRODUCE
@@ -43,22 +42,23 @@ def join_following(
     call: KafkaCall,
     handler: ProduceHandler,
     memory_bytes_max: int,
-    is_muted: Callable[[int], bool],
 ) -> Joined:
     """Give `handler` the leading small requests that have the call's version and the bytes `head`.
 
-    Those are the client id and the ProduceHead. Each request is charged to the quotas as if it came alone,
-    and `is_muted` gets the next one's size. One that has to wait, or is malformed, stays in the buffer.
+    Those are the client id and the ProduceHead. A request that is malformed, or would exceed a quota, stays
+    in the buffer. It then starts a call of its own, which closes or mutes the connection.
     """
-    is_flexible, has_quotas = call.response_class.__flexible__, call.context.raft_group.machine.quotas
+    is_flexible, admission = call.response_class.__flexible__, call.context.services.admission
+    requests_max, batch_bytes_max = admission.credit(call)
     topics_at, allowance = _FRAME.size + len(head), call.context.joining
-    correlations, memory_bytes = [], 0
-    while len(buffer) >= topics_at:
+    correlations: list[int] = []
+    memory_bytes = batch_bytes = 0
+    while len(buffer) >= topics_at and len(correlations) + 1 <= requests_max:
         size, key, version, correlation = _FRAME.unpack_from(buffer)
         end = _SIZE_BYTES + size
         if key != PRODUCE.key or version != call.version or not buffer.startswith(head, _FRAME.size):
             break
-        if size > SMALL_BYTES or not topics_at <= end <= len(buffer) or (has_quotas and is_muted(size)):
+        if size > SMALL_BYTES or not topics_at <= end <= len(buffer):
             break
         cursor = Cursor(bytes(buffer[topics_at:end]))
         cursor.elements_max = _ELEMENTS_MAX
@@ -67,14 +67,19 @@ def join_following(
         except BadRequest:
             break
         needed_bytes = size + (1 + cursor.elements) * ELEMENT_BYTES
-        if memory_bytes + needed_bytes > memory_bytes_max:
+        if (
+            memory_bytes + needed_bytes > memory_bytes_max
+            or batch_bytes + request.batch_bytes > batch_bytes_max
+        ):
             break
         if not allowance.take(BATCH_US * max(1, cursor.elements - 1)):
             break
         del buffer[:end]
         memory_bytes += needed_bytes
+        batch_bytes += request.batch_bytes
         correlations.append(correlation)
-        if has_quotas:
-            call.charge(ASKING, 1)
-        handler.add(request)
+        handler.join(request)
+    if correlations:
+        call.charge(ASKING, len(correlations))
+        admission.owe(call, batch_bytes)
     return Joined(correlations, memory_bytes)

@@ -54,7 +54,7 @@ class ProduceRequest:
     """The topics of one request, and what its batches have used of the limits for a request."""
 
     topics: list[ProducedTopic] = field(default_factory=list)
-    batch_bytes: int = 0  # not yet charged to the client's quota
+    batch_bytes: int = 0  # for the client's quota; 0 if it is streamed, because each batch is charged then
     throttled_ms: int = 0
     guarded_records: int = 0  # in topics with key guards
     record_errors: int = 0  # that its response lists

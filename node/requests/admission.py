@@ -17,6 +17,7 @@ import asyncio
 import enum
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
+from math import inf
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from quorumlog.node.base.refusal import Refusal
@@ -155,6 +156,12 @@ class Admission:
         """Charge a client's quota for bytes that it has sent, without waiting."""
         if self._machine.quotas:
             self.throttle.owe(call.owner, WRITING, size)
+
+    def credit(self, call: Call) -> tuple[float, float]:
+        """Return how many requests, and how many bytes, a client can write now within its quotas."""
+        if not self._machine.quotas:
+            return inf, inf
+        return self.throttle.credit(call.owner, ASKING), self.throttle.credit(call.owner, WRITING)
 
     def read_ahead(self, call: StreamCall) -> ReadAhead:
         """Return the reader of a produce stream, which follows this node's memory and the client's quotas."""

@@ -109,6 +109,10 @@ class QuotaAccount:
         queued_size = self._waiting.size + self._owed - self._owed_in_debt
         return max(0.0, self._debt.paid_s + queued_size / self._debt.rate - now_s)
 
+    def credit(self, now_s: float) -> float:
+        """Return how much can be charged without leaving a debt. While a request waits, that is nothing."""
+        return 0.0 if self._waiting else min(max(0.0, now_s - self._debt.paid_s), BURST_S) * self._debt.rate
+
     def wait_s(self, size: int, now_s: float, *, is_unary: bool) -> float:
         """Estimate how long a new request would wait: for its turn, or for the share if that is sooner."""
         wait_s = self.debt_s(now_s)

@@ -115,6 +115,11 @@ class Throttle:
         account = self._account(owner, kind)
         return 0.0 if account is None else account.debt_s(_now_s())
 
+    def credit(self, owner: str, kind: str) -> float:
+        """Return how much the client `owner` can be charged now without a debt; infinite without a quota."""
+        account = self._account(owner, kind)
+        return inf if account is None else account.credit(_now_s())
+
     def burst(self, owner: str, kind: str) -> int:
         """Return how much an idle client may use at once without being throttled; 0 if it has no quota."""
         return int(self._limit(owner, kind)[0] * BURST_S)

@@ -92,12 +92,16 @@ class ProduceHandler:
         self._writable_at = 0  # the applied index at which they did
 
     def add(self, request: ProduceRequest) -> None:
-        """Take a request, and charge its bytes to the client's quota. That may mute the connection."""
+        """Take the first request, and charge its bytes to the quota. That may mute the connection."""
         self._requests.append(request)
         if self._raft_group.machine.quotas:
             self._admission.owe(self._call, request.batch_bytes)
             self._call.charge(WRITING, 0)
             request.throttled_ms = self._call.throttled_ms
+
+    def join(self, request: ProduceRequest) -> None:
+        """Take a further request. The caller charges it, and has made sure that it is within the quotas."""
+        self._requests.append(request)
 
     async def run(self) -> None:
         """Validate and propose all batches, waiting for an election, buffer space or decoding if needed."""

@@ -121,3 +121,14 @@ def test_an_account_is_idle_once_it_has_saved_up_its_burst_again() -> None:
     assert (account.is_idle(2.9), account.is_idle(3.0)) == (False, True)
     account.join(RATE)
     assert not account.is_idle(9.0)
+
+
+def test_the_credit_is_what_can_be_owed_without_a_debt():
+    account = QuotaAccount(RATE, has_share=True)
+    assert account.credit(0.0) == RATE * BURST_S
+    account.owe(RATE // 4, 0.0)
+    assert account.credit(0.0) == RATE * BURST_S - RATE // 4
+    account.owe(int(account.credit(0.0)), 0.0)
+    assert (account.credit(0.0), account.debt_s(0.0), account.credit(0.5)) == (0, 0, RATE / 2)
+    account.join(LARGE)
+    assert account.credit(0.5) == 0
