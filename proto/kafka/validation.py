@@ -56,7 +56,11 @@ def checked(batch: memoryview, max_bytes: int) -> tuple[batch_pb2.BatchHeader, b
 
 
 def check_records(
-    body: bytes, limit: int = records.UNPACKED_BYTES_MAX, headers_max: int = records.HEADERS_MAX
+    body: bytes,
+    limit: int = records.UNPACKED_BYTES_MAX,
+    headers_max: int = records.HEADERS_MAX,
+    *,
+    requires_keys: bool = False,
 ) -> int:
     """Check the structure of all records, and return the largest timestamp. Raises BadBatch.
 
@@ -68,7 +72,7 @@ def check_records(
         data = compression.decompress(codec, packed, limit)
         if codec == compression.LZ4 and not packed[4] & _LZ4_INDEPENDENT_BLOCKS:
             raise BadBody("Java consumers cannot read linked lz4 blocks")
-        deltas = [(each >> 1) ^ -(each & 1) for each in _scan(data, head.records, headers_max)]
+        deltas = [(each >> 1) ^ -(each & 1) for each in _scan(data, head.records, headers_max, requires_keys)]
     except IndexError:
         raise BadBatch("malformed Kafka batch: a record is truncated") from None
     except BadBody as error:
@@ -79,7 +83,7 @@ def check_records(
     return largest_ms
 
 
-def _scan(data: bytes, count: int, headers_left: int) -> set[int]:
+def _scan(data: bytes, count: int, headers_left: int, requires_keys: bool) -> set[int]:
     """Check `count` records, and return their timestamp deltas. Raises BadBody, IndexError.
 
     This runs for every produced record, so it copies nothing, reads short varints inline, and leaves numbers
@@ -93,6 +97,8 @@ def _scan(data: bytes, count: int, headers_left: int) -> set[int]:
         deltas.add(delta)
         offset, at = (byte, at + 1) if (byte := data[at]) < 0x80 else _varint(data, at)
         key, at = (byte, at + 1) if (byte := data[at]) < 0x80 else _varint(data, at)
+        if requires_keys and key == 1:
+            raise BadBody(f"record {expected >> 1} has no key")
         at += key >> 1
         value, at = (byte, at + 1) if (byte := data[at]) < 0x80 else _varint(data, at)
         at += value >> 1

@@ -65,6 +65,7 @@ BATCH_US: Final = 15  # to check a batch without reading its records
 _HASH_US: Final = 2
 _COPIED_BYTES_PER_US: Final = 200
 _USUAL_RATIO, _USUAL_HEADERS = 8, 8  # upper bounds for compression, and for the headers of a record
+_TINY_UNPACKED_BYTES: Final = 16 << 10  # at any ratio, this is checked sooner than a thread would start
 _SMALL_UNPACKED_BYTES: Final = 128 << 10  # protobuf parses any body of this size in about one slice
 # Per request, because hashes take space in the entry and time on the event loop. Without hashes, a key guard
 # is still safe but may refuse more writes.
@@ -179,7 +180,9 @@ class AppendRequest:
             return
         allowance = raft_group.conversions.writes.allowance
         if self.header.encoding == ENCODING_KAFKA:
-            unpacked_max = _USUAL_RATIO * len(self.body) if self.is_compressed else 0
+            unpacked_max = (
+                max(_USUAL_RATIO * len(self.body), _TINY_UNPACKED_BYTES) if self.is_compressed else 0
+            )
             if allowance.take(self.header.count + unpacked_max // _COPIED_BYTES_PER_US):
                 self._scan_usual_kafka(unpacked_max)
             return
@@ -193,10 +196,10 @@ class AppendRequest:
         header = self.header
         with suppress(BadBatch):  # or it exceeds these limits; the full scan decides
             header.last_timestamp_ms = validation.check_records(
-                self.body, unpacked_max, _USUAL_HEADERS * header.count
+                self.body, unpacked_max, _USUAL_HEADERS * header.count, requires_keys=self.requires_keys
             )
             self.packed_header = header.SerializeToString()
-            self.needs_scan = False
+            self.needs_scan = self.requires_keys = False  # the records need not be decoded for their keys
 
     def _scan_small_native(self) -> None:
         with suppress(BadBatch, MissingExtra):  # or it exceeds the limit; the full scan decides

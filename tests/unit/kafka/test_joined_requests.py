@@ -8,8 +8,10 @@ from kio.schema.errors import ErrorCode
 
 from quorumlog.client import AsyncClient
 from quorumlog.local.addresses import free_addresses
+from quorumlog.node.base.conversion_budget import Permit
 from quorumlog.node.kafka.connection import KafkaConnection
 from quorumlog.node.requests.request_budget import SMALL_BYTES
+from quorumlog.node.service.batch_contents import BatchContents
 from tests.support.kafka.fetching import APPEND_TIME, ask
 from tests.support.kafka.transactional import TRANSACTIONAL, Transactional, read
 from tests.support.kafka.wire import Closed, Record, Wire, batch, body, production, values_of
@@ -90,6 +92,22 @@ async def test_a_topic_rule_does_not_separate_the_requests(node, address, propos
     requests = [production("ruled", batch(Record(b"v", b"k"), codec=number % 5)) for number in range(COUNT)]
     results = await ask(address, lambda wire: produce_all(wire, requests))
     assert ([each.base_offset for each in results], proposed) == (list(range(COUNT)), [COUNT])
+
+
+async def test_small_batches_for_a_compacted_topic_are_checked_without_being_decoded(node, address):
+    await ask(address, lambda wire: wire.create("c", configs={"cleanup.policy": "compact"}))
+    requests = [production("c", batch(Record(b"v", key), Record(None, b"k"))) for key in (b"k", b"", None)]
+    with patch.object(BatchContents, "of", wraps=BatchContents.of) as decode:
+        results = await ask(address, lambda wire: produce_all(wire, requests))
+    assert [each.error_code for each in results] == [0, 0, ErrorCode.invalid_record]
+    assert decode.call_count == 1
+
+
+async def test_a_small_batch_needs_no_thread_however_well_it_compresses(node, address):
+    requests = [production("t", batch(bytes(4_000), codec=codec)) for codec in range(1, 5)]
+    with patch.object(Permit, "run_in_thread") as run_in_thread:
+        results = await ask(address, lambda wire: produce_all(wire, requests))
+    assert ([each.base_offset for each in results], run_in_thread.call_count) == ([0, 1, 2, 3], 0)
 
 
 async def test_a_refused_batch_fails_no_other(node, address, proposed):
@@ -196,7 +214,9 @@ async def test_nothing_is_appended_from_a_malformed_request_on(node, address, pr
 
 
 @pytest.mark.parametrize("quota", [{"produce_bytes_per_s": 5_000}, {"requests_per_s": 5}], ids=str)
-async def test_no_request_joins_one_that_has_exceeded_a_quota(node, address, proposed, quota):
+async def test_the_request_that_exceeds_a_quota_is_not_joined_and_is_throttled(
+    node, address, proposed, quota
+):
     async with AsyncClient(node.address) as client:
         await client.set_quota("*", **quota)
 
@@ -208,7 +228,7 @@ async def test_no_request_joins_one_that_has_exceeded_a_quota(node, address, pro
         return throttled
 
     throttled = await ask(address, produce)
-    assert 1 < len(throttled) == proposed[0] < 10
+    assert 1 < proposed[0] < len(throttled) < 10
 
 
 async def test_requests_within_their_quotas_are_joined(node, address, proposed):
