@@ -443,7 +443,8 @@ class KafkaConnection(asyncio.Protocol):
             return
         if self._buffer and request.size <= SMALL_BYTES:
             self._join_following(request, call, handler, cursor.data[_HEADER.size : start])
-        self._start(handler.run())
+        if (rest := handler.start()) is not None:
+            self._start(rest)
 
     def _join_following(self, first: _Request, call: KafkaCall, handler: ProduceHandler, head: bytes) -> None:
         # They do not queue for memory, so they leave half of the pool to the requests that do.

@@ -9,14 +9,14 @@ remains a command of its own, so a refused one fails no other.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from quorumlog.node.base.leadership import depends_on_state, not_leader
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.yield_budget import YieldBudget
+from quorumlog.node.base.yield_budget import YieldBudget, yield_now
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import PARTITIONS, TRANSACTIONS, ErrorCode, KafkaError, failure
 from quorumlog.node.kafka.codec.schema import Fields
@@ -87,6 +87,7 @@ class ProduceHandler:
         self._left = 1  # batches in flight, and one for the end of the requests
         self._first_error: Fields | None = None
         self._budget = YieldBudget()
+        self._has_task = True  # except during `start`
         self._is_confirmed: bool | None = None
         self._writable: dict[str, Topic] = {}  # the topics that have passed their checks
         self._writable_at = 0  # the applied index at which they did
@@ -102,6 +103,26 @@ class ProduceHandler:
     def join(self, request: ProduceRequest) -> None:
         """Take a further request. The caller charges it, and has made sure that it is within the quotas."""
         self._requests.append(request)
+
+    def start(self) -> Coroutine[Any, Any, None] | None:
+        """Do `run` up to its first wait. Return the rest, which needs a task, or None if there is none.
+
+        Most calls never wait, and a task would add a turn of the event loop to the latency of a lone write.
+        """
+        work, self._has_task = self.run(), False
+        try:
+            awaited = work.send(None)
+        except StopIteration:
+            return None
+        finally:
+            self._has_task = True
+        assert awaited is None, "every wait must be preceded by _enter_task"
+        return work
+
+    async def _enter_task(self) -> None:
+        """Return from `start`, and continue in a task. Futures and timeouts work only there."""
+        if not self._has_task:
+            await yield_now()
 
     async def run(self) -> None:
         """Validate and propose all batches, waiting for an election, buffer space or decoding if needed."""
@@ -166,11 +187,15 @@ class ProduceHandler:
             append = self._checked(name, batch)
         if append.topic.settings.key_guards:
             request.guarded_records += append.header.count
-        await append.check_contents(self._call.caller, self._raft_group, request.guarded_records)
+        append.scan_now(self._raft_group)
+        if append.needs_contents(self._call.caller):
+            await self._enter_task()
+            await append.check_contents(self._call.caller, self._raft_group, request.guarded_records)
         return append
 
     async def _confirm(self) -> bool:
         if self._is_confirmed is None:
+            await self._enter_task()
             self._is_confirmed = await self._call.context.brokers.confirm()
         return self._is_confirmed
 
@@ -208,8 +233,10 @@ class ProduceHandler:
         if not validated:
             return
         self._unproposed, self._unproposed_bytes = [], 0
-        await call.client.forwarder.wait_for_capacity()
-        await self._admission.admit_write(call, size, Route.KAFKA)
+        if call.client.forwarder.is_busy or not self._admission.try_write(call, size, Route.KAFKA):
+            await self._enter_task()
+            await call.client.forwarder.wait_for_capacity()
+            await self._admission.admit_write(call, size, Route.KAFKA)
         batches, originals, proposals = [], [], []
         for each in validated:
             batch, append = each.batch, each.append

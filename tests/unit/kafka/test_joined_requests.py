@@ -9,7 +9,9 @@ from kio.schema.errors import ErrorCode
 from quorumlog.client import AsyncClient
 from quorumlog.local.addresses import free_addresses
 from quorumlog.node.base.conversion_budget import Permit
+from quorumlog.node.kafka import connection
 from quorumlog.node.kafka.connection import KafkaConnection
+from quorumlog.node.requests import admission
 from quorumlog.node.requests.request_budget import SMALL_BYTES
 from quorumlog.node.service.batch_contents import BatchContents
 from tests.support.kafka.fetching import APPEND_TIME, ask
@@ -108,6 +110,13 @@ async def test_a_small_batch_needs_no_thread_however_well_it_compresses(node, ad
     with patch.object(Permit, "run_in_thread") as run_in_thread:
         results = await ask(address, lambda wire: produce_all(wire, requests))
     assert ([each.base_offset for each in results], run_in_thread.call_count) == ([0, 1, 2, 3], 0)
+
+
+@pytest.mark.parametrize("count", [1, COUNT])
+async def test_requests_that_need_not_wait_get_no_task(node, address, count):
+    with patch.object(connection, "spawn", wraps=connection.spawn) as spawn:
+        results = await ask(address, lambda wire: produce_all(wire, numbered(count)))
+    assert ([each.base_offset for each in results], spawn.call_count) == (list(range(count)), 0)
 
 
 async def test_a_refused_batch_fails_no_other(node, address, proposed):
@@ -283,7 +292,8 @@ async def test_a_long_backlog_is_cut_into_proposals_and_keeps_its_order(node, ad
 
 async def test_all_requests_of_a_proposal_wait_for_space_in_the_queue(node, address, proposed, monkeypatch):
     asked = []
-    monkeypatch.setattr(node.engine, "has_capacity", lambda _, size: asked.append(size) or len(asked) > 1)
+    monkeypatch.setattr(admission, "_POLL_S", 0.01)
+    monkeypatch.setattr(node.engine, "has_capacity", lambda _, size: asked.append(size) or len(asked) > 3)
     results = await ask(address, lambda wire: produce_all(wire, numbered(size=1_000)))
     assert ([each.base_offset for each in results], proposed) == (list(range(COUNT)), [COUNT])
     assert asked[-1] > COUNT * 1_000
