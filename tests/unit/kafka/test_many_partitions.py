@@ -110,6 +110,7 @@ async def test_a_write_between_the_lookup_and_the_wait_is_not_missed(node, addre
         await select(*arguments)
 
     monkeypatch.setattr(handler, "_select", select_after_a_write)
+    monkeypatch.setattr(handler, "_POLL_S", 60.0)  # no periodic check may find the write
     found = await fetch(address, from_start() | LONG_POLL | {"max_wait": 60_000})
     assert values_of(found[70]) == [b"v"]
 
