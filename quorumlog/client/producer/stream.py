@@ -249,6 +249,8 @@ class PartitionStream:
             self._lost(batch, error)
         elif isinstance(error, errors.OutOfSequence) and (self.draining or batch is not self.oldest):
             self._again(batch)  # an earlier batch failed, so both are resent in order
+        elif isinstance(error, errors.GuardFailed) and self.draining and error.actual < error.expected:
+            self._again(batch)  # its condition counts on an earlier batch, which is about to be resent
         elif error.retriable:
             self._again(batch)
         elif isinstance(error, errors.OutOfSequence | errors.UnknownProducer):

@@ -281,6 +281,23 @@ async def test_behind_many_batches_the_waiting_records_share_one_request():
     assert [list(each.packed.partitions) for each in world.network] == [[8, 9, 0]]
 
 
+async def test_a_guarded_record_does_not_fail_because_the_one_before_it_was_skipped():
+    world = await warm_world()
+    end = len(world.log.records["a", 0])
+    add_pinned(world, [0, 1])
+    await world.send()
+    guarded = Delivery(*world.core.add("a", world.known["a"].pinned[0], b"g", None, (), 0, 0.0, end + 1))
+    await world.send()
+    skipped = refusal("BUSY")
+    skipped.is_skipped = True
+    correlation = world.network.popleft().correlation
+    world.core.on_response(
+        ProduceResponse(correlation=correlation, results=[skipped, refusal("BAD_BATCH")]), 0.0, ""
+    )
+    await world.finish()
+    assert guarded.result().offset == end + 1
+
+
 async def test_a_record_that_was_split_off_keeps_its_own_deadline():
     world = await warm_world()
     add_pinned(world, [0])
