@@ -250,12 +250,12 @@ async def test_kafka_requests_start_in_rounds_and_keep_their_order(node, monkeyp
     monkeypatch.setattr(scheduler, "try_start", lambda: False)
     monkeypatch.setattr(scheduler, "wait", Mock(wraps=scheduler.wait))
     async with over_kafka(node, 10) as wire:
-        wire.send_raw(kafka_write(1000) + kafka_write(2000))
+        wire.send_raw(kafka_write(1000) + kafka_write(2000) + kafka_write(70_000))
         await until(
-            lambda: node.raft_group.machine.topics.named("t").partitions[0].next_offset == 3, pause_s=0
+            lambda: node.raft_group.machine.topics.named("t").partitions[0].next_offset == 4, pause_s=0
         )
-    assert scheduler.wait.call_count == 3
-    assert [len(each.body) // 1000 for each in (await node.fetch("t", 0)).batches] == [0, 1, 2]
+    assert scheduler.wait.call_count == 2  # the small ones share a turn
+    assert [len(each.body) // 1000 for each in (await node.fetch("t", 0)).batches] == [0, 1, 2, 70]
 
 
 def test_each_stream_of_requests_has_a_rule_for_its_charges():
