@@ -282,12 +282,13 @@ class AsyncConsumer(Surface, Generic[K, V]):
             if self._membership is not None and self._membership.needs_turn():
                 await self._membership.turn()  # first: a rebalance may replace the records meanwhile
             handover = self._core.handover
-            while not handover.records:
+            while not (records := handover.records):
                 if not await self._taken(partial(self._core.hand_over, _AT_ONCE, _AT_ONCE_BYTES)):
                     raise StopAsyncIteration
             # Only the blocking consumer has other threads, and needs the slower atomic step of `unread`.
-            record = handover.records.popleft()
-            handover.in_flight.append(record)
+            record = records.popleft()
+            if self._membership is not None:  # only a group's commits ask what is being processed
+                handover.in_flight.append(record)
             return record
         except QuorumlogError as error:
             shorten(error)
