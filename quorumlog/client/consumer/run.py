@@ -104,6 +104,9 @@ class Encoded(NamedTuple):
 
     def groups(self) -> Iterator[Encoded]:
         """Divide the batches into groups to decode together: small ones for one turn, or any single one."""
+        if len(self.bodies) == 1:
+            yield self
+            return
         counts, sizes = self.counts, list(map(len, self.bodies))
         large = []
         if max(counts) > _SMALL_RECORDS or max(sizes) > _SMALL_BYTES:
