@@ -15,6 +15,7 @@ T = TypeVar("T")
 SLICE_US: Final = 2_000  # another client's write needs about ten turns of the event loop
 # A write needs several turns of the loop. With sleep(0), each turn would wait for a whole slice.
 _REST_S: Final = 0.001
+_PORTION_US: Final = 500  # what a task takes from a shared allowance at a time
 
 
 class YieldBudget:
@@ -70,6 +71,29 @@ class TurnAllowance:
             asyncio.get_running_loop().call_soon(setattr, self, "_spent_us", 0)
         self._spent_us += work_us
         return True
+
+
+class SharedYieldBudget:
+    """Like YieldBudget, for work that hundreds of requests may do at once: they share one slice per turn.
+
+    A request's first portion is free, so a small one never waits. The tasks that do wait keep their order,
+    which lets one finish, and free its memory, before the next begins.
+    """
+
+    __slots__ = ("_allowance", "_left_us")
+
+    def __init__(self, allowance: TurnAllowance) -> None:
+        self._allowance = allowance
+        self._left_us = _PORTION_US
+
+    async def spend(self, work_us: int) -> None:
+        """Wait for the turn of the event loop in which `work_us` microseconds of work fit."""
+        self._left_us -= work_us
+        while self._left_us < 0:
+            if self._allowance.take(_PORTION_US):
+                self._left_us += _PORTION_US
+            else:
+                await asyncio.sleep(0)
 
 
 async def yield_now() -> None:

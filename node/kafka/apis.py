@@ -51,6 +51,7 @@ class Api(NamedTuple):
     feature: Feature = Feature.KAFKA  # it is advertised only if the log has this
     bytes_max: int = FRAME_BYTES_MAX
     in_flight_max: int = 1  # calls on one connection; several Produce requests can share a call
+    parsed_bytes_per_us: int = 3
     quotas: tuple[str, ...] = (ASKING,)  # the kinds that it counts against
 
     @property
@@ -95,7 +96,7 @@ RETIRED: Final = {
 
 _TABLE: Final = (
     PRODUCE,
-    Api(1, "Fetch", 4, 17, Method.FETCH, fetch.fetch),
+    Api(1, "Fetch", 4, 17, Method.FETCH, fetch.fetch, parsed_bytes_per_us=64),
     Api(2, "ListOffsets", 1, 11, Method.LIST_OFFSETS, fetch.list_offsets),
     Api(3, "Metadata", 0, 13, Method.DESCRIBE_TOPIC, metadata.metadata),
     Api(8, "OffsetCommit", 2, 9, KAFKA_OFFSET_COMMIT, offsets.offset_commit),

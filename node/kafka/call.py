@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.reserved_topics import queue_id_of
-from quorumlog.node.base.yield_budget import TurnAllowance
+from quorumlog.node.base.yield_budget import SharedYieldBudget, TurnAllowance
 from quorumlog.node.config.node_config import Config, KafkaConfig
 from quorumlog.node.kafka.brokers import Brokers, ClusterView
 from quorumlog.node.kafka.codec.errors import ErrorCode, KafkaError
@@ -44,6 +44,7 @@ RESPONSE_BYTES_MAX: Final = 20 * MIB
 _LARGE_RESPONSE_BYTES: Final = 16 * 1024
 HEARTBEATS_US: Final = 8_000
 _JOINING_US: Final = 10_000  # as much as a round of the scheduler
+_PARTITIONS_US: Final = 4_000
 _ENTRY_BYTES: Final = 64  # an allowance for the fixed fields of a response's entry
 
 
@@ -67,6 +68,8 @@ class ListenerContext:
     heartbeats: TurnAllowance = field(default_factory=lambda: TurnAllowance(HEARTBEATS_US))
     # A Produce request that joins the one before it has no turn at the scheduler, so this bounds their work.
     joining: TurnAllowance = field(default_factory=lambda: TurnAllowance(_JOINING_US))
+    # The scheduler counts requests, but one that lists a thousand partitions is as much work as a hundred.
+    partitions: TurnAllowance = field(default_factory=lambda: TurnAllowance(_PARTITIONS_US))
 
     @property
     def feature_level(self) -> int:
@@ -93,6 +96,12 @@ class Client(Protocol):
 
     def charge(self, owner: str, kind: str, size: int) -> int:
         """Charge a quota, and return for how many milliseconds the connection is throttled."""
+
+    def charge_objects(self, count: int) -> None:
+        """Set how many objects the current request holds besides its parsed fields. Raises BadRequest."""
+
+    def holds_up_others(self) -> bool:
+        """Return whether other requests wait for the memory that the current one holds."""
 
     async def reserve(self, size: int) -> None:
         """Wait for buffer space for a response of this size. Raises Refusal (BUSY)."""
@@ -122,6 +131,7 @@ class KafkaCall:
     response_class: Any
     client_id: str
     began_s: float  # by the event loop's clock
+    work: SharedYieldBudget  # for each topic and partition
     throttled_ms: int = 0
     idle: IdleRequest | None = None  # set by the handler
     may_forward: bool = True

@@ -25,6 +25,7 @@ from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.yield_budget import SharedYieldBudget
 from quorumlog.node.kafka.apis import (
     API_VERSIONS,
     APIS,
@@ -68,9 +69,7 @@ _Parsed = TypeVar("_Parsed")
 
 _STREAMED_BYTES: Final = 2 * MIB  # a larger Produce request is handled while it arrives
 _IN_THREAD_BYTES: Final = 8 * 1024  # a larger request is parsed in a thread, which also encodes its response
-_BRIEF_ELEMENTS: Final = (
-    256  # a small request with no more than these is parsed without a thread all the same
-)
+_BRIEF_ELEMENTS: Final = 256  # a small request with no more is still parsed without a thread
 _INLINE_ELEMENTS: Final = 4_096  # a Produce request with more is parsed in a thread
 _PIECE_BYTES: Final = 4 * 1024  # a response whose pieces are larger on average is sent without joining them
 _KEYS: Final = 128  # more than Kafka has; in the log, all higher keys count as one
@@ -88,6 +87,7 @@ class _Request:
     began_s: float
     charge: Charge
     has_tags: bool = False  # in its response's header
+    parsed_bytes: int = 0  # the memory of its fields
     joined: Sequence[int] = ()  # the correlation ids of the Produce requests that share its call
     frames: list[bytes] | None = None  # of the responses, in pieces; empty: none is sent
 
@@ -209,6 +209,14 @@ class KafkaConnection(asyncio.Protocol):
     def charge(self, owner: str, kind: str, size: int) -> int:
         return self._mute.charge(owner, kind, size)
 
+    def charge_objects(self, count: int) -> None:
+        if self._requests:
+            request = self._requests[-1]
+            self._charge_parsed(request, request.parsed_bytes + count * ELEMENT_BYTES)
+
+    def holds_up_others(self) -> bool:
+        return bool(self._requests) and self._requests[-1].charge.pool.is_wanted(for_s=0)
+
     async def reserve(self, size: int) -> None:
         self._reserved = await self._context.budget.reserve(size)
 
@@ -314,13 +322,12 @@ class KafkaConnection(asyncio.Protocol):
                 self._charge.note_progress(len(self._buffer))
         return self._charge
 
-    def _charge_parsed(self, request: _Request, elements: int) -> None:
+    def _charge_parsed(self, request: _Request, parsed_bytes: int) -> None:
         """Add the memory of a request's parsed array elements to its charge. Raises BadRequest."""
-        parsed_bytes = elements * ELEMENT_BYTES
         if parsed_bytes > SMALL_BYTES and self._state is not State.ENDED:
             request.charge.correct(min(request.size, FRAME_BYTES_MAX) + parsed_bytes, request.charge.pool)
             if request.charge.overdraws(self._context.services.admission.memory.limit_bytes):
-                raise BadRequest(f"the node has no memory for {elements} array elements")
+                raise BadRequest(f"the node has no memory for {parsed_bytes} bytes of array elements")
 
     def _begin_all(self) -> bool:
         """Start handling the buffered requests. Return True if the next one has to wait."""
@@ -328,7 +335,7 @@ class KafkaConnection(asyncio.Protocol):
             if self._charge is not None and self._charge.is_waiting:  # it is parked
                 return True
             if self._requests:
-                self._charge_parsed(self._requests[-1], self._stream.elements)
+                self._charge_parsed(self._requests[-1], self._stream.elements * ELEMENT_BYTES)
             return self._stream.is_satisfied()
         buffer = self._buffer
         while len(buffer) >= _SIZE.size and (
@@ -462,7 +469,10 @@ class KafkaConnection(asyncio.Protocol):
         owner = self._owner(caller)
         response_class = message_class(api.name, version, "Response")
         now_s = asyncio.get_running_loop().time()
-        call = KafkaCall(self._context, self, caller, owner, version, response_class, self._client_id, now_s)
+        work = SharedYieldBudget(self._context.partitions)
+        call = KafkaCall(
+            self._context, self, caller, owner, version, response_class, self._client_id, now_s, work
+        )
         if api.is_throttled:
             call.charge(ASKING, 1)
         return call
@@ -518,13 +528,15 @@ class KafkaConnection(asyncio.Protocol):
         if fields is None:
             cursor, executor = Cursor(cursor.data, start), self._context.raft_group.executor
             fields = await asyncio.get_running_loop().run_in_executor(executor, read, cursor)
-        self._charge_parsed(request, cursor.elements)
+        request.parsed_bytes = cursor.parsed_bytes
+        self._charge_parsed(request, request.parsed_bytes)
         return fields
 
     async def _handle(self, request: _Request, call: KafkaCall, kind: Any, cursor: Cursor) -> None:
         assert request.api.handler is not None, "every Kafka API except Produce must have a handler"
         begin_request()
         start = cursor.at
+        await call.work.spend(min(request.size, _IN_THREAD_BYTES) // request.api.parsed_bytes_per_us)
         try:
             response = await request.api.handler(call, await self._parsed(request, reader_of(kind), cursor))
             if not response and not call.throttled_ms and isinstance(response, dict):

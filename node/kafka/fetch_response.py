@@ -6,7 +6,6 @@ import struct
 from collections.abc import Sequence
 from typing import Final
 
-from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec import writer
 from quorumlog.node.kafka.codec.errors import PARTITIONS, failure
@@ -34,7 +33,7 @@ class FetchResponse:
 
     async def encode(self, topics: Sequence[FetchedTopic], code: int = 0) -> list[bytes]:
         """Return the response in pieces, so that large batches are not copied."""
-        version, is_flexible, budget = self._call.version, self._is_flexible, YieldBudget()
+        version, is_flexible, budget = self._call.version, self._is_flexible, self._call.work
         pieces = [_INT32.pack(self._call.throttled_ms), _NO_SESSION.pack(code, 0) if version >= 7 else b""]
         pieces.append(writer.length(len(topics), is_flexible))
         for fetched in topics:

@@ -7,14 +7,13 @@ have nothing new. Those stay numbers in the request's columns, and cost one comp
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence, Set
 from dataclasses import dataclass
-from functools import cached_property
+from itertools import compress, count
 from typing import Final, NamedTuple
 
 from quorumlog.node.base.leadership import depends_on_state
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
@@ -25,6 +24,7 @@ from quorumlog.storage.format.offset_index import PackedRows
 
 PARTITION_US: Final = 5  # for a topic, or a wanted partition, in each pass over a request
 UNCHANGED_PER_US: Final = 2  # partitions
+_WANTED_US: Final = 2  # to make a Wanted
 
 
 class Bounds(NamedTuple):
@@ -95,9 +95,9 @@ class FetchedTopic:
         self._isolation = isolation
         self._is_regular = False
 
-    async def resolve(self, call: KafkaCall, budget: YieldBudget) -> list[Wanted]:
+    async def resolve(self, call: KafkaCall) -> list[Wanted]:
         """Look up the partitions. Return those whose topic, epoch or offset this node does not have (yet)."""
-        await budget.spend(PARTITION_US + len(self.numbers) // UNCHANGED_PER_US)
+        await call.work.spend(PARTITION_US + len(self.numbers) // UNCHANGED_PER_US)
         self.topic, self.wanted, self._is_regular = None, {}, False
         if not self.numbers:
             return []
@@ -111,25 +111,25 @@ class FetchedTopic:
             return list(self.wanted.values()) if _is_doubtful(error) else []
         exist = min(self.numbers) >= 0 and max(self.numbers) < len(topic.partitions)
         has_epoch_error = any(map(call.context.brokers.epoch_error, set(self.epochs)))
-        self._is_regular = exist and not has_epoch_error and len(self._positions) == len(self.numbers)
+        self._is_regular = exist and not has_epoch_error and len(set(self.numbers)) == len(self.numbers)
         if not self._is_regular:
-            return await self._resolve_each(call, topic, budget)
+            return await self._resolve_each(call, topic)
         self._want_unread(topic)
-        await budget.spend(len(self.wanted))
+        await call.work.spend(_WANTED_US * len(self.wanted))
         return [each for each in self.wanted.values() if each.offset > each.bounds.end]
 
-    def changed(self, numbers: Collection[int]) -> list[Wanted]:
+    def changed(self, numbers: Set[int]) -> list[Wanted]:
         """Return the partitions to select again after those with these numbers have changed."""
         if self.topic is None or not self._is_regular:
             return [each for position, each in self.wanted.items() if self.numbers[position] in numbers]
-        positions = sorted(map(self._positions.__getitem__, self._positions.keys() & numbers))
+        positions = compress(count(), map(numbers.__contains__, self.numbers))
         return [self.wanted.get(position) or self._want(self.topic, position) for position in positions]
 
     def recheck(self, call: KafkaCall) -> list[Wanted]:
         """Return the partitions to select again if anything may have changed: the node, or a permission."""
         if self.topic is not None and self._is_regular:
             if not _is_readable(call, self.topic):
-                return self.changed(self.numbers)  # selecting them finds the error
+                return self.changed(set(self.numbers))  # selecting them finds the error
             self._want_unread(self.topic)
         return self.in_order()
 
@@ -149,10 +149,6 @@ class FetchedTopic:
             reported[position] = TopicPartition(topic, self.numbers[position]), each.bounds
         return reported
 
-    @cached_property
-    def _positions(self) -> dict[int, int]:
-        return dict(zip(self.numbers, range(len(self.numbers)), strict=True))
-
     def _want_unread(self, topic: Topic) -> None:
         partitions = map(topic.partitions.__getitem__, self.numbers)
         for position, (partition, offset) in enumerate(zip(partitions, self.offsets, strict=True)):
@@ -170,10 +166,10 @@ class FetchedTopic:
         failed = Wanted(0, 0, self._isolation, error=error.with_traceback(None))
         self.wanted = dict.fromkeys(range(len(self.numbers)), failed)
 
-    async def _resolve_each(self, call: KafkaCall, topic: Topic, budget: YieldBudget) -> list[Wanted]:
+    async def _resolve_each(self, call: KafkaCall, topic: Topic) -> list[Wanted]:
         doubtful = []
         for position, number in enumerate(self.numbers):
-            await budget.spend(PARTITION_US)
+            await call.work.spend(PARTITION_US)
             if 0 <= number < len(topic.partitions):
                 each = self._want(topic, position)
                 each.error = call.context.brokers.epoch_error(self.epochs[position])

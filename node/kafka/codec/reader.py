@@ -9,6 +9,7 @@ lists anew for every few records: they become one dictionary with a column for e
 from __future__ import annotations
 
 import struct
+from array import array
 from collections.abc import Callable
 from functools import cache, partial
 from itertools import groupby
@@ -18,6 +19,7 @@ from quorumlog.node.kafka.codec.schema import Field, Fields, fields_of
 
 ELEMENTS_MAX: Final = 100_000  # array elements and tags per request; a cluster has at most 20,000 partitions
 ELEMENT_BYTES: Final = 256  # the memory of an array element once it is parsed
+_ROW_BYTES: Final = 40  # that of one that is read into columns
 _STRING_BYTES_MAX: Final = 32_767
 _FIXED: Final = {
     "bool": "?",
@@ -48,6 +50,11 @@ class Cursor:
         self.elements = 0
         self.rows = 0  # the elements that were read as columns, which takes next to no time
         self.elements_max = ELEMENTS_MAX  # not counting those
+
+    @property
+    def parsed_bytes(self) -> int:
+        """The memory of the array elements that were read."""
+        return (self.elements - self.rows) * ELEMENT_BYTES + self.rows * _ROW_BYTES
 
     def unpack(self, layout: struct.Struct) -> tuple[Any, ...]:
         """Read numbers of a fixed size."""
@@ -197,7 +204,13 @@ def _field_reader(field: Field, is_flexible: bool) -> _Read:
 def _columns_reader(kind: Any, is_flexible: bool) -> _Read:
     codes = {name: _FIXED[each.kafka_type] for name, each in fields_of(kind).items() if not each.is_tagged}
     layout, empty = struct.Struct(">" + "".join(codes.values())), [()] * len(codes)
-    return lambda cursor: dict(zip(codes, cursor.columns(is_flexible, layout) or empty, strict=True))
+
+    def read(cursor: Cursor) -> Fields:
+        # A long poll keeps its columns, and a tuple of numbers takes several times the memory of an array.
+        columns = map(array, codes.values(), cursor.columns(is_flexible, layout) or empty)
+        return dict(zip(codes, columns, strict=True))
+
+    return read
 
 
 def _item_reader(field: Field, is_flexible: bool) -> _Read:

@@ -10,7 +10,7 @@ from typing import Final
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.signal import Signal
-from quorumlog.node.base.yield_budget import YieldBudget, yield_now
+from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.kafka import batches
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import PARTITIONS, ErrorCode, KafkaError, failure
@@ -49,6 +49,7 @@ logger = logging.getLogger(__name__)
 _ROWS_MAX: Final = 2_048  # batches per response
 _SHARE_ROWS_MIN: Final = 16  # of a partition's stored batches, so that its fixed cost stays small
 _ROW_US: Final = 8
+_SELECTION_US: Final = 12
 # A Fetch of at least this share of a topic follows all of it. It is then woken in vain at times, but need not
 # subscribe to each partition.
 _WHOLE_TOPIC_SHARE: Final = 1 / 4
@@ -72,6 +73,7 @@ async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
         raise BadRequest(f"a fetch request may name at most {MAX_PARTITIONS} partitions, got {count}")
     resolved_at = call.context.raft_group.machine.applied_index
     topics = await _resolved(call, request)
+    _charge_wanted(call, topics)
     replica = _preferred_replica(call, rack := request.get("rack_id", ""))
     wait_s = min(request["max_wait"] / 1000, MAX_WAIT_S)
     max_bytes = await _wait(call, topics, request, wait_s, resolved_at) if replica == NO_REPLICA else 0
@@ -96,6 +98,10 @@ async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
 
 def _wanted_of(topics: list[FetchedTopic]) -> list[Wanted]:
     return [each for fetched in topics if fetched.wanted for each in fetched.in_order()]
+
+
+def _charge_wanted(call: KafkaCall, topics: list[FetchedTopic]) -> None:
+    call.client.charge_objects(sum([len(each.wanted) for each in topics]))
 
 
 class _IdleFetch:
@@ -135,14 +141,14 @@ def _left_s(call: KafkaCall, wait_s: float) -> float:
 
 async def _resolved(call: KafkaCall, request: Fields) -> list[FetchedTopic]:
     """Look up a Fetch's partitions. A lagging node catches up before it reports that one does not exist."""
-    topics, isolation, budget, is_doubtful = [], _isolation(request), YieldBudget(), False
+    topics, isolation, is_doubtful = [], _isolation(request), False
     for fields in request["topics"]:
         topics.append(fetched := FetchedTopic(fields, isolation))
-        is_doubtful |= bool(await fetched.resolve(call, budget))
+        is_doubtful |= bool(await fetched.resolve(call))
     if is_doubtful:
         error = None if await call.context.brokers.confirm() else NotConfirmed("no leader is known")
         for fetched in topics:
-            for each in await fetched.resolve(call, budget):
+            for each in await fetched.resolve(call):
                 each.error = error or each.error
     return topics
 
@@ -164,6 +170,11 @@ class _Filling:
     is_ready: bool = False  # it should be sent, however small it is
     downloads: set[Download] = field(default_factory=set)
     downloading: list[Wanted] = field(default_factory=list)  # the partitions that wait for those
+
+    @property
+    def is_full(self) -> bool:
+        """Whether no further batch can fit. The first always does."""
+        return self.rows >= _ROWS_MAX or (self.rows > 0 and self.size >= self.max_bytes)
 
 
 async def _wait(
@@ -197,7 +208,9 @@ async def _wait(
                 subscription.is_woken, checked_left_s = True, left_s
             changed = list(dict.fromkeys([*await _changed(call, subscription, by_id), *filling.downloading]))
             filling.downloads, filling.downloading = set(), []
+            _charge_wanted(call, topics)
             await _select(call, changed, filling)
+            filling.is_ready |= call.client.holds_up_others()
     finally:
         subscription.close()
     return filling.max_bytes
@@ -225,15 +238,13 @@ async def _changed(
     numbers: dict[int, set[int]] = {}
     for topic_id, number in subscription.take():
         numbers.setdefault(topic_id, set()).add(number)
-    is_woken, subscription.is_woken = (
-        subscription.is_woken,
-        False,
-    )  # the node or a permission may have changed
-    changed, budget = [], YieldBudget()
+    # If it is woken, the node or a permission may have changed.
+    is_woken, subscription.is_woken = subscription.is_woken, False
+    changed = []
     for topic_id in by_id if is_woken else numbers:
         for fetched in by_id[topic_id]:
+            await call.work.spend(PARTITION_US + len(fetched.numbers) // UNCHANGED_PER_US)
             changed += fetched.recheck(call) if is_woken else fetched.changed(numbers[topic_id])
-            await budget.spend(PARTITION_US + len(fetched.numbers) // UNCHANGED_PER_US)
     return changed
 
 
@@ -259,13 +270,12 @@ async def _select(call: KafkaCall, wanted: list[Wanted], filling: _Filling) -> N
     """
     if not wanted:
         return
-    budget = YieldBudget()
     reader, redirect = call.context.raft_group.reader, call.context.services.reads.why_redirect()
     # With equal shares, the batches of partitions that were written together lie together in the log.
     max_rows = min(max(_ROWS_MAX // len(wanted), _SHARE_ROWS_MIN), MAX_BATCHES)
     authorized = None  # the last topic; the partitions of each follow one another
     for each in wanted:
-        await budget.spend(PARTITION_US)
+        await call.work.spend(_SELECTION_US)
         filling.size -= each.size
         filling.rows -= each.rows
         each.selected, each.size, each.rows, each.error = None, 0, 0, each.error or redirect
@@ -277,8 +287,9 @@ async def _select(call: KafkaCall, wanted: list[Wanted], filling: _Filling) -> N
                 call.context.services.reads.authorize(call.caller, place.topic.name)
                 authorized = place.topic
             each.bounds = bounds_of(place)
-            if each.offset >= (limit := each.limit) or filling.rows >= _ROWS_MAX:
+            if each.offset >= (limit := each.limit) or filling.is_full:
                 reader.check_offset(place, each.offset)
+                filling.is_ready |= each.offset < limit
                 continue
             most = min(each.max_bytes, filling.max_bytes - filling.size)
             stored = await select_stored(reader, place, each.offset, most, max_rows)
@@ -350,20 +361,21 @@ async def _read(call: KafkaCall, wanted: list[Wanted], bytes_left: int) -> None:
         # Later requests have already waited, because the connection is muted after each throttled response.
         quota.owe_through(call.charge, 0)
         return
-    raft_group, budget, size, authorized = call.context.raft_group, YieldBudget(), 0, None
+    raft_group, size, authorized = call.context.raft_group, 0, None
     await call.reserve(sum([each.size for each in chosen]))
+    await call.work.spend(PARTITION_US * len(chosen))
     stored = await read_stored(raft_group, chosen)
     others = await _load_together(call, [each for each in chosen if each not in stored])
     for each in chosen:
         place, selected = each.place, each.selected
         assert place is not None, "only an existing partition has batches"
         assert selected is not None, "only partitions with batches were chosen"
-        await budget.spend(PARTITION_US)
+        await call.work.spend(PARTITION_US)
         try:
             if isinstance(selected, Stored):
                 pieces, record_count = stored[each]
             else:
-                await budget.spend(_ROW_US * len(selected.located))
+                await call.work.spend(_ROW_US * len(selected.located))
                 pieces = await _converted(call, each, selected, others[each], bytes_left - size)
                 record_count, authorized = selected.records, None
             if place.topic is not authorized:  # it may have waited for buffer space, or for a permit
@@ -458,7 +470,7 @@ async def list_offsets(call: KafkaCall, request: Fields) -> Fields:
             return None
         return {"offset": found.offset, "timestamp": found.timestamp_ms}
 
-    return {"topics": await by_partition(request["topics"], PARTITIONS, locate)}
+    return {"topics": await by_partition(call, request["topics"], PARTITIONS, locate)}
 
 
 async def _tiered_offset(call: KafkaCall, place: TopicPartition, which: int) -> Fields | None:

@@ -6,7 +6,6 @@ from collections.abc import Awaitable, Callable
 
 from quorumlog.node.base.leadership import depends_on_state
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import CLUSTER, PARTITIONS, Area, KafkaError, failure
 from quorumlog.node.kafka.codec.schema import Fields
@@ -34,6 +33,7 @@ async def admission(call: KafkaCall) -> Fields:
 
 
 async def by_partition(
+    call: KafkaCall,
     topics: list[Fields],
     area: Area,
     work: Callable[[str, Fields], Awaitable[Fields | None]],
@@ -44,7 +44,7 @@ async def by_partition(
 
     The keyword arguments are defaults for response fields that `work` does not return, as when it fails.
     """
-    budget, entries = YieldBudget(), []
+    entries = []
     for topic in topics:
         partitions = []
         for each in topic["partitions"]:
@@ -52,7 +52,7 @@ async def by_partition(
             partitions.append(
                 await outcome(work(topic["name"], each), area, partition_index=number, **unknown)
             )
-            await budget.spend(_ITEM_US)
+            await call.work.spend(_ITEM_US)
         entries.append({"name": topic["name"], "partitions": partitions})
     return entries
 
@@ -77,11 +77,10 @@ class ReadBarrier:
     def __init__(self, call: KafkaCall) -> None:
         self._call = call
         self._is_confirmed: bool | None = None
-        self._budget = YieldBudget()
 
     async def __call__(self) -> None:
         """Raise NotConfirmed unless this node has applied all writes acknowledged before the request."""
-        await self._budget.spend(_ITEM_US)
+        await self._call.work.spend(_ITEM_US)
         if self._is_confirmed is None:
             self._is_confirmed = await self._call.context.brokers.confirm()
         if not self._is_confirmed:

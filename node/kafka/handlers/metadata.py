@@ -9,7 +9,6 @@ from typing import Any, Final
 from quorumlog.node.base.leadership import depends_on_state
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.reserved_topics import is_audit_topic
-from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.kafka.brokers import ClusterView, topic_id_of
 from quorumlog.node.kafka.call import NOT_REQUESTED, KafkaCall
 from quorumlog.node.kafka.codec.errors import PARTITIONS, ErrorCode, KafkaError, failure
@@ -50,7 +49,6 @@ async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
     is_confirmed = await call.context.brokers.confirm()
     asked = request["topics"]
     found: list[Topic | Fields] = []
-    budget = YieldBudget()
     if lists_all := asked is None or (call.version == 0 and not asked):
         found += call.visible_topics()
     else:
@@ -58,7 +56,7 @@ async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
         keys = ((each["name"], each.get("topic_id", _NO_ID)) for each in asked)
         for name, topic_id in dict.fromkeys((name if key == _NO_ID else None, key) for name, key in keys):
             found.append(await _find(call, name, topic_id, is_confirmed=is_confirmed, creates=creates))
-            await budget.spend(_TOPIC_US)
+            await call.work.spend(_TOPIC_US)
     if not is_confirmed and call.context.brokers.is_cut_off and (lists_all or _lacks_topic(found)):
         call.why_closing = "this node may lack newer topics"  # or librdkafka keeps asking this node
     await call.grow_response(sum(len(each.partitions) for each in found if isinstance(each, Topic)))
@@ -72,7 +70,7 @@ async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
             encoded.append(encoder(kind, each.name, topic_id, count, is_audit_topic(each), operations, view))
         else:
             encoded.append(encode(kind, each))
-        await budget.spend(_TOPIC_US)
+        await call.work.spend(_TOPIC_US)
     cluster = _cluster(call, request, view)
     return [encode_around(call.response_class, cluster, "topics", len(encoded), b"".join(encoded))]
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
 
-from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import GROUPS, PARTITIONS, Area, ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
@@ -31,6 +30,7 @@ from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 
 # Error codes for a group that changed between validation and applying the commit.
+_OFFSET_US: Final = 8  # to look up a committed offset and encode it
 _OVERTAKEN: Final = {
     **GROUPS,
     Reason.GROUP_NOT_EMPTY: ErrorCode.unknown_member_id,
@@ -94,7 +94,7 @@ async def commit_offsets(
         return None
 
     refused = await outcome(admit(), area)
-    topics = await by_partition(request["topics"], area, check)
+    topics = await by_partition(call, request["topics"], area, check)
     result = await outcome(store(list(commits.values())), area) if commits else {}
     for topic in topics:
         topic["partitions"] = [result | each for each in topic["partitions"]]
@@ -206,6 +206,7 @@ async def _committed(call: KafkaCall, request: Fields, barrier: ReadBarrier, *, 
         ]
     topics = []
     for each in asked:
+        await call.work.spend(_OFFSET_US * (1 + len(each["partition_indexes"])))
         code = ErrorCode.none if call.caller.sees(each["name"]) else ErrorCode.topic_authorization_failed
         topics.append(_entries(each, {"committed_offset": -1, "metadata": "", "error_code": code}))
         topic = machine.topics.named(each["name"])
@@ -222,7 +223,6 @@ async def _committed(call: KafkaCall, request: Fields, barrier: ReadBarrier, *, 
                 entry |= {"committed_offset": offset, "metadata": ownership.metadata.get(number, "")}
                 entry["committed_leader_epoch"] = epoch
                 await call.grow_response(0, len(entry["metadata"].encode()))
-        await yield_now()
     return {"topics": topics}
 
 
@@ -257,7 +257,7 @@ async def _delete(call: KafkaCall, request: Fields) -> Fields:
             raise KafkaError(ErrorCode.group_subscribed_to_topic)
         offsets[place.key] = service_pb2.GroupOffset(topic_id=place.topic.topic_id, partition=place.number)
 
-    topics = await by_partition(request["topics"], PARTITIONS, check)
+    topics = await by_partition(call, request["topics"], PARTITIONS, check)
     if offsets:
         deletion = entry_pb2.CommitOffsets(
             group_id=group.group_id, deletes=True, topics=offsets_of(offsets.values())

@@ -66,7 +66,7 @@ async def describe_producers(call: KafkaCall, request: Fields) -> Fields:
         {"name": topic["name"], "partitions": [{"partition_index": n} for n in topic["partition_indexes"]]}
         for topic in request["topics"]
     ]
-    topics = await by_partition(asked, PARTITIONS, locate)
+    topics = await by_partition(call, asked, PARTITIONS, locate)
     if failed := await outcome(collect(), PARTITIONS):
         for topic in topics:
             topic["partitions"] = [failed | each | {"active_producers": []} for each in topic["partitions"]]

@@ -176,4 +176,4 @@ async def delete_records(call: KafkaCall, request: Fields) -> Fields:
         trimmed = await call.native(Method.TRIM_TOPIC, trimming, pb.TopicResponse)
         return {"low_watermark": trimmed.topic.partitions[place.number].start_offset}
 
-    return {"topics": await by_partition(request["topics"], PARTITIONS, trim, low_watermark=-1)}
+    return {"topics": await by_partition(call, request["topics"], PARTITIONS, trim, low_watermark=-1)}

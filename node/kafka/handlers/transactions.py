@@ -129,7 +129,7 @@ async def add_partitions_to_txn(call: KafkaCall, request: Fields) -> Fields:
             addition.partitions.add(topic_id=place.topic.topic_id, partition=place.number)
 
     result = await outcome(admit(), area)
-    topics = await by_partition(asked, area, check)
+    topics = await by_partition(call, asked, area, check)
     if any("error_code" in each for topic in topics for each in topic["partitions"]):
         result = {"error_code": ErrorCode.operation_not_attempted}
     elif not result:
