@@ -18,6 +18,8 @@ _FREE_WINDOWS_BYTES: Final = 4096 * MIB  # holds hundreds of the windows of 4 Mi
 _WINDOWS: Final = 4096  # gives the smallest supported node about the default window of HTTP/2
 _WRITE_BYTES: Final = 2 * MIB  # a request with a batch of the default size fits
 _WINDOW_BYTES_MIN: Final = 64 * 1024
+# Beyond this, the objects of the streams' partitions would make a full garbage collection too long.
+_STREAM_PARTITIONS_BYTES_MAX: Final = 128 * MIB
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +30,7 @@ class MemorySizes:
     overdraft: int  # a gRPC request that arrives while its pool holds more is refused
     unsized_write: int  # reserved to read a gRPC write; less if the node can afford to be wrong
     responses: int
+    stream_partitions: int  # the positions of all fetch streams
     raft_queue: int  # mostly the same bytes as `requests`, but a write stays queued if its caller leaves
     raft_in_flight: int
     raft_recent: int
@@ -47,6 +50,7 @@ class MemorySizes:
             overdraft=max(memory_bytes, usable) // 8,
             unsized_write=_WRITE_BYTES * usable // max(memory_bytes, usable),
             responses=usable // 16,
+            stream_partitions=min(max(memory_bytes, usable) // 16, _STREAM_PARTITIONS_BYTES_MAX),
             raft_queue=max(usable // 16, _QUEUE_BYTES_MIN),
             raft_in_flight=usable // 64,
             raft_recent=usable // 32,

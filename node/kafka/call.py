@@ -44,7 +44,6 @@ RESPONSE_BYTES_MAX: Final = 20 * MIB
 _LARGE_RESPONSE_BYTES: Final = 16 * 1024
 HEARTBEATS_US: Final = 8_000
 _JOINING_US: Final = 10_000  # as much as a round of the scheduler
-_PARTITIONS_US: Final = 4_000
 _ENTRY_BYTES: Final = 64  # an allowance for the fixed fields of a response's entry
 
 
@@ -68,8 +67,6 @@ class ListenerContext:
     heartbeats: TurnAllowance = field(default_factory=lambda: TurnAllowance(HEARTBEATS_US))
     # A Produce request that joins the one before it has no turn at the scheduler, so this bounds their work.
     joining: TurnAllowance = field(default_factory=lambda: TurnAllowance(_JOINING_US))
-    # The scheduler counts requests, but one that lists a thousand partitions is as much work as a hundred.
-    partitions: TurnAllowance = field(default_factory=lambda: TurnAllowance(_PARTITIONS_US))
 
     @property
     def feature_level(self) -> int:

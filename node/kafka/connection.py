@@ -25,7 +25,6 @@ from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.yield_budget import SharedYieldBudget
 from quorumlog.node.kafka.apis import (
     API_VERSIONS,
     APIS,
@@ -469,7 +468,7 @@ class KafkaConnection(asyncio.Protocol):
         owner = self._owner(caller)
         response_class = message_class(api.name, version, "Response")
         now_s = asyncio.get_running_loop().time()
-        work = SharedYieldBudget(self._context.partitions)
+        work = self._context.services.runner.scheduler.budget()
         call = KafkaCall(
             self._context, self, caller, owner, version, response_class, self._client_id, now_s, work
         )

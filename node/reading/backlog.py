@@ -48,6 +48,7 @@ _AHEAD_ROWS_MIN: Final = 16
 _RUN_ROWS_MAX: Final = 8 * MAX_BATCHES
 _LOOKUP_US: Final = 15
 _SELECT_US: Final = 50
+_RUN_US: Final = 20
 
 _LogPosition: TypeAlias = tuple[int, int]  # a segment's base, and a position in its file
 
@@ -96,6 +97,11 @@ class Turn:
     failed: dict[Position, Exception] = field(default_factory=dict)
     downloading: dict[Position, StillDownloading] = field(default_factory=dict)
     size: int = 0  # as the limits count it
+
+
+def turn_us(partitions: int) -> int:
+    """Estimate the work of selecting and sending a turn, when so many partitions have unread batches."""
+    return _RUN_US * min(partitions, _FRESH_MAX) + partitions
 
 
 class Backlog:

@@ -8,6 +8,9 @@ For the same reason, unary gRPC calls reach the node one by one, and each would 
 of its own. So while one call follows another, all requests are gathered for a round. A lone call never waits.
 
 A request that would spend most of its remaining time in its lane is shed: refused before any work is done.
+
+A round counts requests, but one that covers a thousand partitions is as much work as a hundred others, and a
+write can wake hundreds of such readers. So they also share an allowance of work for each turn.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ from functools import cached_property
 from typing import Final, NamedTuple
 
 from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.yield_budget import SharedYieldBudget, TurnAllowance
 from quorumlog.node.requests.call import Call
 from quorumlog.proto.protocol import RETRY_AFTER_MS
 from quorumlog.proto.reason import Reason
@@ -33,6 +37,7 @@ REST_TURNS: Final = 5
 _UNCOUNTED_REQUESTS: Final = 8  # a lone caller pays for resetting the count only once in so many requests
 # How long gathered requests wait for another call's message. On busy cores, grpcio's thread takes a while.
 _STALL_S: Final = 0.005
+_WIDE_WORK_US: Final = 4_000  # in one turn
 _RETRY_AFTER_MS_MIN: Final = 10
 _RETRY_AFTER_MS_MAX: Final = 1000
 
@@ -54,6 +59,7 @@ class Scheduler:
         self._expected: object = None  # the newest of them, until its message has arrived
         self._rest_turns = 0  # a callback counts them down
         self._stall_timer: asyncio.TimerHandle | None = None
+        self._wide_work = TurnAllowance(_WIDE_WORK_US)
 
     @cached_property
     def _loop(self) -> asyncio.AbstractEventLoop:
@@ -97,6 +103,10 @@ class Scheduler:
         self.shed_count += 1
         delay_ms = min(max(round(1000 * self.delay_s), _RETRY_AFTER_MS_MIN), _RETRY_AFTER_MS_MAX)
         return Refusal(Reason.BUSY, f"{problem}; retry in {delay_ms} ms", **{RETRY_AFTER_MS: delay_ms})
+
+    def budget(self) -> SharedYieldBudget:
+        """Return the budget for the work on the partitions of one request, or one response of a stream."""
+        return SharedYieldBudget(self._wide_work)
 
     # Gathering.
 

@@ -20,6 +20,7 @@ from quorumlog.node.base.reserved_topics import queue_id_of
 from quorumlog.node.base.signal import Serve
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.reading.backlog import turn_us
 from quorumlog.node.reading.freshness import COMMITTED_READ, Read, why_no_reads
 from quorumlog.node.reading.selection import MAX_BATCHES, Isolation, OnLost, Selection, TopicPartition
 from quorumlog.node.reading.tails import Subscription
@@ -45,6 +46,7 @@ class Reads:
         self.raft_group = raft_group
         self.scheduler = admission.scheduler
         self.is_stopping = False
+        self.stream_partitions = 0  # those that the fetch streams have, or are about to add
         self._throttle = admission.throttle
 
     def stop(self) -> None:
@@ -187,6 +189,11 @@ class TopicRead:
         if self._ends is not None:
             return self._ends.get(number, 0)
         return self.topic.partitions[number].stable_offset
+
+    async def pace(self) -> None:
+        """Wait until the node has time to select a page from the partitions that have changed."""
+        if self.partition is None:
+            await self._reads.scheduler.budget().spend(turn_us(len(self._candidates)) + len(self.offsets))
 
     def unread(self) -> Iterator[int]:
         """Yield the partitions that have offsets to read, in a circle from `turn`."""

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.yield_budget import YieldBudget
+from quorumlog.node.base.yield_budget import SharedYieldBudget
 from quorumlog.node.machine.topics import MAX_PARTITIONS, Topic, unknown_partition
 from quorumlog.node.reading.backlog import NO_END, Backlog, Position
 from quorumlog.node.reading.freshness import WAIT_S
@@ -24,6 +24,7 @@ from quorumlog.storage.format.offset_index import PartitionKey
 
 _TOPIC_US: Final = 10
 _PARTITION_US: Final = 3
+_PARTITION_BYTES: Final = 512  # of a Position, with its keys and subscription
 
 
 class Admitted(NamedTuple):
@@ -54,6 +55,7 @@ class StreamPartitions:
         self._reader = reads.raft_group.reader
         self._freshness = reads.raft_group.freshness
         self._by_topic: dict[str, dict[int, Position]] = {}  # none is empty
+        self._counted = 0  # its part of `Reads.stream_partitions`
 
     async def admit(self, request: FetchStreamRequest) -> Admitted:
         """Wait until this node may serve the added partitions. It changes nothing, so the stream continues.
@@ -63,7 +65,8 @@ class StreamPartitions:
         _check_fields(request)
         if not request.add:
             return Admitted(request, ())
-        deadline, budget = deadline_of(self._call, WAIT_S), YieldBudget()
+        self._reserve(sum(len(added.partitions) for added in request.add))
+        deadline, work = deadline_of(self._call, WAIT_S), self._reads.scheduler.budget()
         await self._freshness.admit(request, deadline, catches_up=False)
         topics: list[Topic | Exception] = []
         for added in request.add:
@@ -71,10 +74,28 @@ class StreamPartitions:
                 topics.append(await self._topic_of(added, deadline))
             except (Refusal, RaftError) as error:
                 topics.append(error.with_traceback(None))
-            await budget.spend(_TOPIC_US + len(added.partitions) // 4)
+            await work.spend(_TOPIC_US + len(added.partitions) // 4)
         if any(map(_is_beyond_end, request.add, topics)):
             await self._freshness.admit(request, deadline)  # only an up-to-date node may report that
         return Admitted(request, topics)
+
+    def _reserve(self, count: int) -> None:
+        limit = max(self._reads.raft_group.sizes.stream_partitions // _PARTITION_BYTES, MAX_PARTITIONS)
+        if self._reads.stream_partitions + count > limit:
+            raise Refusal(
+                Reason.BUSY,
+                f"the consumers of this node already read {self._reads.stream_partitions} partitions, and "
+                f"{count} more would exceed its limit of {limit}; retry later, or on another node",
+            )
+        self._count(count)
+
+    def _count(self, change: int) -> None:
+        self._counted += change
+        self._reads.stream_partitions += change
+
+    def close(self) -> None:
+        """Give the stream's partitions back to the node's limit."""
+        self._count(-self._counted)
 
     async def _topic_of(self, added: AddedPartitions, deadline: Deadline) -> Topic:
         self._reads.authorize(self._call.caller, added.topic)
@@ -86,20 +107,21 @@ class StreamPartitions:
                 raise
         return self._reader.topic(added.topic, added.topic_id)  # its other partitions can be read
 
-    async def apply(self, admitted: Admitted) -> None:
+    async def apply(self, admitted: Admitted, work: SharedYieldBudget) -> None:
         """Remove and add a request's partitions."""
-        request, budget = admitted.request, YieldBudget()
+        request = admitted.request
         for removed in request.remove:
+            await work.spend(_TOPIC_US + _PARTITION_US * len(removed.partitions))
             self._remove_numbers(removed.topic, removed.partitions[:])
-            await budget.spend(_TOPIC_US + _PARTITION_US * len(removed.partitions))
         for added, topic in zip(request.add, admitted.topics, strict=True):
             numbers = added.partitions[:]
+            await work.spend(_TOPIC_US + _PARTITION_US * len(numbers))
+            self._count(-len(numbers))  # each is counted again when it gets a position
             self._remove_numbers(added.topic, numbers)
             if isinstance(topic, Exception):
                 self._report(added.topic, numbers, topic)
             else:
                 self._add(topic, numbers, added.offsets[:], added.ends[:] or [0] * len(numbers))
-            await budget.spend(_TOPIC_US + _PARTITION_US * len(numbers))
 
     def _add(self, topic: Topic, numbers: list[int], offsets: list[int], ends: list[int]) -> None:
         try:
@@ -113,6 +135,7 @@ class StreamPartitions:
                 continue
             position = Position(TopicPartition(topic, number), offset, end or NO_END)
             key = topic.topic_id, number
+            self._count(1)
             self.positions[key] = self._by_topic.setdefault(topic.name, {})[number] = position
             if position.end > topic.partitions[number].stable_offset:  # else it never waits
                 self._subscription.add(key)
@@ -159,6 +182,7 @@ class StreamPartitions:
         del self.positions[place.key], self._by_topic[place.topic.name][place.number]
         if not self._by_topic[place.topic.name]:
             del self._by_topic[place.topic.name]
+        self._count(-1)
         self._subscription.discard(place.key)
         self._backlog.discard(position)
         self._on_removed(position)

@@ -10,8 +10,9 @@ from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.reserved_topics import queue_id_of
 from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.base.signal import Signal
-from quorumlog.node.base.yield_budget import YieldBudget, yield_now
-from quorumlog.node.reading.backlog import Backlog, Position, Turn
+from quorumlog.node.base.yield_budget import SharedYieldBudget, YieldBudget, yield_now
+from quorumlog.node.reading.backlog import Backlog, Position, Turn, turn_us
+from quorumlog.node.reading.encoder import INLINE_WINDOW_BATCHES
 from quorumlog.node.reading.freshness import WAIT_S
 from quorumlog.node.reading.remote_cache import StillDownloading
 from quorumlog.node.reading.run_encoder import EncodedRuns, RunEncoder
@@ -89,6 +90,7 @@ class FetchStream:
                 await self._step(seen)
         finally:
             self._subscription.close()
+            self._partitions.close()
             for task in (*self._downloads.values(), *tasks):
                 if not task.cancel() and not task.cancelled():
                     task.exception()  # the call has ended, so nobody needs it
@@ -130,12 +132,14 @@ class FetchStream:
 
     async def _step(self, seen: int) -> None:
         self._reads.check_running()
+        work = self._reads.scheduler.budget()
         if self._admitted is not None and not self._partitions.failures:  # those belong to the last request
-            await self._apply(self._admitted)
-        await self._note_changes()
+            await self._apply(self._admitted, work)
+        await self._note_changes(work)
         credit, backlog = self._credit, self._backlog
         allows_backlog = bool(backlog) and credit.allows_backlog(len(backlog))
         if allows_backlog or (backlog.has_fresh and credit.left_bytes > 0):
+            await work.spend(turn_us(len(backlog)))
             max_bytes = min(self._call.share(), self._quota.burst_bytes or MAX_BYTES)
             is_ample, limits = credit.is_ample, credit.next_limits(len(backlog), max_bytes)
             turn = await backlog.next_turn(limits, only_fresh=not allows_backlog)
@@ -148,16 +152,17 @@ class FetchStream:
         elif self._admitted is None:
             await self._wait(seen)
 
-    async def _apply(self, admitted: Admitted) -> None:
-        await self._partitions.apply(admitted)
+    async def _apply(self, admitted: Admitted, work: SharedYieldBudget) -> None:
+        await self._partitions.apply(admitted, work)
         if admitted.request.add:
             self._credit.restart()
         self._request_number, self._admitted = admitted.request.number, None
         self._woken.fire()  # it may have left nothing to wait for
         self._applied.fire()
 
-    async def _note_changes(self) -> None:
+    async def _note_changes(self, work: SharedYieldBudget) -> None:
         partitions = self._partitions
+        await work.spend(_UPDATE_US * len(self._subscription.changed))
         if self._subscription.is_woken:
             self._subscription.is_woken = False
             partitions.check_grants()
@@ -327,6 +332,8 @@ class FetchStream:
         if subscription.is_woken or self._backlog or self._downloads or not credit.is_ample:
             return False
         if self._raft_group.readiness.is_stale or self._quota.is_exceeded:
+            return False
+        if len(subscription.changed) > INLINE_WINDOW_BATCHES:
             return False
         known = self._partitions.positions
         positions = [known[key] for key in subscription.changed if key in known]

@@ -58,6 +58,7 @@ class Pager:
 
         The partitions take turns, unless a stream passes its `order`.
         """
+        await read.pace()
         read.skip_deleted_starts()
         while True:
             try:
