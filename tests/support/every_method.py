@@ -179,7 +179,8 @@ def tables(client, name):
         table.put(b"key", b"a")
         changes = table.changes()
         assert table.update(b"key", lambda value: value + b"b") == table.get(b"key") == b"ab"
-        assert next(changes).key == b"key"
+        assert next(iter(changes)).key == b"key"
+        changes.close()
         assert (dict(table.items()), table.count()) == ({b"key": b"ab"}, 1)
         table.delete(b"key")
         table.close()

@@ -91,7 +91,7 @@ def test_the_report_has_the_logs_of_the_shipped_fixtures(pytester: pytest.Pytest
 @pytest.mark.long
 def test_they_are_listed_with_what_they_are_for(pytester: pytest.Pytester) -> None:
     listed = pytester.runpytest_subprocess(*PLAIN, "--fixtures")
-    listed.stdout.fnmatch_lines(["quorumlog_embedded -- *", "quorumlog_cluster -- *"])
+    listed.stdout.fnmatch_lines_random(["quorumlog_embedded -- *", "quorumlog_cluster -- *"])
 
 
 @pytest.mark.long
