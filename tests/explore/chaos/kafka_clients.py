@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import copy
 import itertools
+import math
 import random
 import sys
 import time
@@ -85,19 +86,35 @@ def produce(worker, role, note, dice):
 
 
 def member(worker, role, note, dice):
-    """A member that commits what it has read, and leaves and joins again now and then."""
-    while not worker.stopping.is_set():
-        with closing(_member(worker.kafka)) as consumer:
+    """A member that commits what it has read, and leaves and joins again now and then.
+
+    The faults of a short run can interrupt every rebalance. So it stays after them until its first commit.
+    """
+    committed, stopped_s = [], math.inf
+
+    def on_commit(error, places):
+        committed.extend(each for each in places if not (error or each.error) and each.offset > 0)
+
+    def is_over():
+        nonlocal stopped_s
+        if not worker.stopping.is_set():
+            return False
+        stopped_s = min(stopped_s, time.monotonic())
+        return bool(committed) or time.monotonic() > stopped_s + worker.finish_s
+
+    while not is_over():
+        with closing(_member(worker.kafka, on_commit=on_commit)) as consumer:
             consumer.subscribe(sorted({topic for topic, _ in worker.places}))
             until_s = time.monotonic() + dice.uniform(5, 20)
-            while time.monotonic() < until_s and not worker.stopping.is_set():
+            while (time.monotonic() < until_s or not committed) and not is_over():
                 for read in _reads(consumer, role["name"]):
                     note(read)
 
 
-def _member(servers):
+def _member(servers, **options):
     timing = {"session.timeout.ms": 6000, "heartbeat.interval.ms": 500, "auto.commit.interval.ms": 200}
-    return Consumer(_config(servers) | timing | {"group.id": GROUP, "auto.offset.reset": "earliest"})
+    options |= {"group.id": GROUP, "auto.offset.reset": "earliest"}
+    return Consumer(_config(servers) | timing | options)
 
 
 def _reads(consumer, name):
