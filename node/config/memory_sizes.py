@@ -30,7 +30,7 @@ class MemorySizes:
     overdraft: int  # a gRPC request that arrives while its pool holds more is refused
     unsized_write: int  # reserved to read a gRPC write; less if the node can afford to be wrong
     responses: int
-    stream_partitions: int  # the positions of all fetch streams
+    stream_partitions: int  # the positions of all streams over many partitions
     raft_queue: int  # mostly the same bytes as `requests`, but a write stays queued if its caller leaves
     raft_in_flight: int
     raft_recent: int

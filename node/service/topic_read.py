@@ -18,7 +18,7 @@ from quorumlog.node.base.decoding import longest_us
 from quorumlog.node.base.refusal import shutting_down
 from quorumlog.node.base.reserved_topics import queue_id_of
 from quorumlog.node.base.signal import Serve
-from quorumlog.node.machine.topics import Topic
+from quorumlog.node.machine.topics import MAX_PARTITIONS, Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.backlog import turn_us
 from quorumlog.node.reading.freshness import COMMITTED_READ, Read, why_no_reads
@@ -37,6 +37,7 @@ from quorumlog.storage.format.offset_index import PartitionKey
 MAX_WAIT_S: Final = 60.0  # bounds a long poll, so that a node eventually notices a lost caller
 # A stale node ends a stream that is idle for this long, even without `require_current`.
 STALE_STREAM_S: Final = 10.0
+_POSITION_BYTES: Final = 512  # of a stream's Position, with its keys and subscription
 
 
 class Reads:
@@ -46,7 +47,10 @@ class Reads:
         self.raft_group = raft_group
         self.scheduler = admission.scheduler
         self.is_stopping = False
-        self.stream_partitions = 0  # those that the fetch streams have, or are about to add
+        self.stream_partitions = 0  # the positions that all streams have, or are about to add
+        self.stream_partitions_max = max(
+            raft_group.sizes.stream_partitions // _POSITION_BYTES, MAX_PARTITIONS
+        )
         self._throttle = admission.throttle
 
     def stop(self) -> None:
@@ -179,6 +183,8 @@ class TopicRead:
                 self.offsets[number], has_moved = start, True
             if self.offsets[number] >= self.end_of(number):
                 self.unbegun.remove(number)
+        if not self.unbegun:
+            self.unbegun.clear()  # removing its elements does not free a set's memory
         return has_moved
 
     def place(self, number: int) -> TopicPartition:

@@ -24,7 +24,6 @@ from quorumlog.storage.format.offset_index import PartitionKey
 
 _TOPIC_US: Final = 10
 _PARTITION_US: Final = 3
-_PARTITION_BYTES: Final = 512  # of a Position, with its keys and subscription
 
 
 class Admitted(NamedTuple):
@@ -80,7 +79,7 @@ class StreamPartitions:
         return Admitted(request, topics)
 
     def _reserve(self, count: int) -> None:
-        limit = max(self._reads.raft_group.sizes.stream_partitions // _PARTITION_BYTES, MAX_PARTITIONS)
+        limit = self._reads.stream_partitions_max
         if self._reads.stream_partitions + count > limit:
             raise Refusal(
                 Reason.BUSY,

@@ -54,8 +54,18 @@ class RecordConsumeService:
         check_streamable(request)
         read = await start_read(self._reads, request, call)
         # Small pages cover too little of the log to share a read.
-        is_bulk = read.partition is None and max_records(request) == RECORDS_MAX
-        order = LogOrder(self._raft_group.reader, read) if is_bulk else None
+        if read.partition is not None or max_records(request) < RECORDS_MAX:
+            await self._stream(read, request, call, None)
+            return
+        order = LogOrder(self._reads, read)
+        try:
+            await self._stream(read, request, call, order)
+        finally:
+            order.release()
+
+    async def _stream(
+        self, read: TopicRead, request: ConsumeRecordsRequest, call: StreamCall, order: LogOrder | None
+    ) -> None:
         while True:
             await read.quota.wait()
             # A slow reader holds only the bytes, which the response budget counts.
@@ -104,6 +114,8 @@ class RecordConsumeService:
                 break
             await read.call.reserve(0)  # frees the space of these batches, because the read may wait now
             await yield_now()
+        if order is not None and read.is_caught_up:
+            order.release()
         if request.exact and not draft.response.records:
             raise self._not_readable_yet(read.place(request.partition), request.offset)
         self._describe(read, request, draft.response)

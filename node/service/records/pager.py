@@ -56,7 +56,7 @@ class Pager:
     ) -> Draft:
         """Return the records at the read's position, and advance it. This never waits for appends.
 
-        The partitions take turns, unless a stream passes its `order`.
+        The partitions take turns, unless a stream passes its `order` and the node has memory for that.
         """
         await read.pace()
         read.skip_deleted_starts()
@@ -69,7 +69,9 @@ class Pager:
 
     async def _next(self, read: TopicRead, request: ConsumeRecordsRequest, order: LogOrder | None) -> Draft:
         count = max_records(request)
-        chosen = await (_select(read, count) if order is None else order.select(count))
+        chosen = await (
+            order.select(count) if order is not None and order.reserve() else _select(read, count)
+        )
         if request.exact and not any(each.begins_at_offset for each in chosen):
             return Draft()
         parts = [(each.place.key, each.offset, _end(read, each), each.applied_index) for each in chosen]

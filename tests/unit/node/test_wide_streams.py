@@ -1,12 +1,13 @@
 """Many streams that each read a thousand partitions stay within a node's time and memory."""
 
 import asyncio
+import gc
+import tracemalloc
 
 import grpc
 import pytest
 
 from quorumlog.client import AsyncClient, Busy
-from quorumlog.node.service.fetch_stream import partitions
 from quorumlog.proto import records_pb2_grpc
 from quorumlog.proto.records_pb2 import ConsumeRecordsRequest
 from quorumlog.proto.service_pb2 import FetchStreamRequest
@@ -64,10 +65,9 @@ async def test_a_write_that_wakes_many_does_no_more_in_one_turn_than_for_a_few(n
 
 
 @pytest.fixture
-async def small(node, monkeypatch):
+async def small(node):
     """A node whose streams may have ten partitions."""
-    monkeypatch.setattr(partitions, "MAX_PARTITIONS", 10)
-    monkeypatch.setattr(partitions, "_PARTITION_BYTES", 1 << 40)
+    node.node.services.reads.stream_partitions_max = 10
     await node.create("t", 6)
     return node
 
@@ -96,3 +96,56 @@ async def test_removed_moved_and_failed_partitions_are_given_back(small):
     await until(lambda: reads.stream_partitions == 2)
     call.cancel()
     await until(lambda: reads.stream_partitions == 0)
+
+
+async def write_to_each(node, partitions, value):
+    async with AsyncClient(node.address) as client, client.transaction() as transaction:
+        for number in range(partitions):
+            transaction.send("t", value, partition=number)
+
+
+async def partitions_read(call, count):
+    numbers = []
+    while len(numbers) < count:
+        numbers += [record.partition for record in (await call.read()).records]
+    return sorted(numbers)
+
+
+async def test_a_whole_topic_stream_that_has_caught_up_keeps_little_more_than_its_offsets(node):
+    await node.create("t", WIDE)
+    tracemalloc.start()
+    try:
+        calls = [await records_stream(node, "t") for _ in range(4)]
+        await write_to_each(node, WIDE, b"v")
+        for call in calls:
+            assert await partitions_read(call, WIDE) == list(range(WIDE))
+        gc.collect()
+        owners = "*/service/records/*", "*/reading/backlog.py"
+        kept = tracemalloc.take_snapshot().filter_traces([tracemalloc.Filter(True, each) for each in owners])
+    finally:
+        tracemalloc.stop()
+    assert sum(trace.size for trace in kept.traces) < 25 * WIDE * len(calls)
+    assert node.node.services.reads.stream_partitions == 0
+
+
+async def test_whole_topic_streams_are_never_refused_and_leave_half_of_the_limit_to_consumers(small):
+    reads = small.node.services.reads
+    reads.stream_partitions_max = 12
+    for _ in range(rounds := 12):
+        await write_to_each(small, 6, bytes(150_000))
+    request = ConsumeRecordsRequest(topic="t", all_partitions=True)
+    # Without a growing window, the node cannot send the whole topic to a caller that does not read.
+    async with grpc.aio.insecure_channel(small.address, [("grpc.http2.bdp_probe", 0)]) as channel:
+        stub = records_pb2_grpc.RecordsStub(channel)
+        calls = [stub.ConsumeStream(request, timeout=TIMEOUT_S) for _ in range(3)]
+        firsts = [await call.read() for call in calls]
+        assert reads.stream_partitions == 6
+        consumer = await opened(small, adding(range(6)))
+        await consumer.read()
+        consumer.cancel()
+        calls[0].cancel()
+        for call, first in zip(calls[1:], firsts[1:], strict=True):
+            numbers = [record.partition for record in first.records]
+            numbers += await partitions_read(call, 6 * rounds - len(numbers))
+            assert sorted(numbers) == sorted([*range(6)] * rounds)
+        await until(lambda: reads.stream_partitions == 0)
