@@ -38,7 +38,7 @@ _FLOOR = "plain asyncio"  # ends the description of a limit that bench/floor.py 
 _VERSION = re.compile(r"\b(?:nats-server|etcd|PostgreSQL|Valkey) \d[\d.]*")
 _SET_UPS = ("direct", "balancer", "forked", "login", "kafka")
 _GRPC_CASES = ("grpc-leader-64", "grpc-follower-64", "grpc-leader-1", "grpc-read-stale")
-_HEADLINES = {
+_ONE_PARTITION = {
     "produce-per-record": "pipelined writes, one call per record",
     "replay-singles": "replay of records that were written one at a time",
     "produce-concurrent": "64 coroutines that each await their write",
@@ -50,6 +50,14 @@ _HEADLINES = {
     "failover-frozen": "pause of writes when the leader freezes",
     "memory-idle": "memory of an idle node",
 }
+_KEYED = {
+    "keyed-submit-100": "pipelined writes, one call per record",
+    "keyed-send-100": "64 coroutines that each await their write",
+    "keyed-stream-100": "median delivery to a consumer, at 5,000 records of 1 KiB per second",
+    "keyed-kafka-100": "the same with confluent-kafka",
+}
+_KEYED_SECTION = "docs/reference/performance.md#keyed-records-over-many-partitions"
+_HEADLINES = {"One partition": _ONE_PARTITION, f"[Random keys over 100 partitions]({_KEYED_SECTION})": _KEYED}
 
 
 def number(value: float) -> str:
@@ -80,16 +88,21 @@ def row(result: dict[str, Any], work: str) -> str:
     return f"| {' | '.join(cells)} |"
 
 
+def headline(result: dict[str, Any], work: str) -> str:
+    """Return the README's row of one case, with the best value in bold."""
+    values = [result["value"], *(result["peers"].get(name, {}).get("value") for name in _SYSTEMS)]
+    best = number((max if result["better"] == "higher" else min)(filter(None, values)))
+    shown = [number(each) if each else "" for each in values]
+    cells = [f"**{each}**" if each == best else each for each in shown]
+    return f"| {work}, {result['unit']} | {' | '.join(cells)} |"
+
+
 def headlines(results: dict[str, Any]) -> str:
-    """Return the README's table, with the best value of each row in bold."""
+    """Return the README's table."""
     lines = ["| | quorumlog | NATS JetStream | etcd | PostgreSQL |", "|---|--:|--:|--:|--:|"]
-    for case, work in _HEADLINES.items():
-        result = results[case]
-        values = [result["value"], *(result["peers"].get(name, {}).get("value") for name in _SYSTEMS)]
-        best = number((max if result["better"] == "higher" else min)(filter(None, values)))
-        shown = [number(each) if each else "" for each in values]
-        cells = [f"**{each}**" if each == best else each for each in shown]
-        lines.append(f"| {work}, {result['unit']} | {' | '.join(cells)} |")
+    for title, works in _HEADLINES.items():
+        lines.append(f"| **{title}** | | | | |")
+        lines += [headline(results[case], work) for case, work in works.items()]
     short, long, embedded = (
         number(results[f"random-reads-{size}"]["value"]) for size in ("1e4", "1e7", "embedded-1e7")
     )
@@ -174,7 +187,7 @@ def why_unpublishable(run: dict[str, Any], cases: list[str]) -> str:
 def cases() -> list[str]:
     """Return the cases of the page and the README."""
     rows = (match["case"] for match in _ROW.finditer(PAGE.read_text()))
-    return list(dict.fromkeys((*rows, *_GRPC_CASES, *_HEADLINES)))
+    return list(dict.fromkeys((*rows, *_GRPC_CASES, *_ONE_PARTITION, *_KEYED)))
 
 
 def by_case(*runs: dict[str, Any]) -> dict[str, Any]:
