@@ -29,8 +29,8 @@ from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 
-# Error codes for a group that changed between validation and applying the commit.
 _OFFSET_US: Final = 8  # to look up a committed offset and encode it
+# Error codes for a group that changed between validation and applying the commit.
 _OVERTAKEN: Final = {
     **GROUPS,
     Reason.GROUP_NOT_EMPTY: ErrorCode.unknown_member_id,

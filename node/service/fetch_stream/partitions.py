@@ -57,8 +57,9 @@ class StreamPartitions:
         self._counted = 0  # its part of `Reads.stream_partitions`
 
     async def admit(self, request: FetchStreamRequest) -> Admitted:
-        """Wait until this node may serve the added partitions. It changes nothing, so the stream continues.
+        """Wait until this node may serve the added partitions, and count them against its limit.
 
+        It changes no position, so the stream continues meanwhile.
         Raises what ends the whole stream: Refusal, NotConfirmed.
         """
         _check_fields(request)
