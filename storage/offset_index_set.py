@@ -150,8 +150,17 @@ class OffsetIndexSet:
         return self.first_logged_offset(topic_id, partition)
 
     def first_logged_offset(self, topic_id: int, partition: int) -> int:
-        """Return a partition's first offset in the oldest local segment. Raises Corrupt."""
-        return self.offset_at_segment(topic_id, partition, 0)
+        """Return a partition's first offset in the oldest local segment that may be read. Raises Corrupt."""
+        return self.offset_at_segment(topic_id, partition, self._first_readable_base(topic_id))
+
+    def _first_readable_base(self, topic_id: int) -> int:
+        """Return the base before which a topic's segments are obsolete although no archive file hides them.
+
+        Release 0.1.1 dropped the archive file of a topic whose records were all redacted. Until the segments
+        before it are deleted, they still hold those records.
+        """
+        archived = self.archive.topics.get(topic_id)
+        return 0 if archived is None or archived.files else archived.next_base
 
     def next_offset(self, topic_id: int, partition: int) -> int | None:
         """Return the offset that the partition's next record gets; None if it does not exist."""
@@ -435,11 +444,14 @@ class OffsetIndexSet:
             if (offset_index.next_offset(*key) or 0) > max(first, offset):
                 found = offset_index
             if first <= offset:
-                return found
-        if (base := self._logged(key, offset).file_at(offset)) is not None:
-            found = self._offset_index(base)
-        if self.catalogue.holes and (found is None or (found.first_offset(*key) or 0) > offset):
-            self._require_segments(0, (found or self.active).base)
+                break
+        else:
+            if (base := self._logged(key, offset).file_at(offset)) is not None:
+                found = self._offset_index(base)
+            if self.catalogue.holes and (found is None or (found.first_offset(*key) or 0) > offset):
+                self._require_segments(0, (found or self.active).base)
+        if found is None or found.base < self._first_readable_base(key[0]):
+            return None
         return found
 
     def _offset_index(self, base: int) -> MappedIndex:

@@ -100,26 +100,39 @@ def test_a_backup_opens_and_restores(commit: str, start_cluster: StartCluster, t
 LOST_GAP = """
 import sys, time, quorumlog
 from quorumlog.node.service.cleaner import cleaner
+from quorumlog.raft.upkeep.retention import Retention
 cleaner.PAUSE_S = 0.2
+keeps_segment = sys.argv[2] == "kept"
+if keeps_segment:  # as if the process stopped just before the deletion
+    Retention._follow = lambda self: None
 with quorumlog.open(sys.argv[1]) as log, log.producer() as producer:
     log.create_topic("orders")
     producer.send("orders", b"coffee")
     log.redact("orders", 0, 0)
-    topics = log._client._node._parts.raft_group.machine.archives.topics
-    while not topics or any(each.files for each in list(topics.values())):
+    group = log._client._node._parts.raft_group
+    while (
+        group.machine.redactions.topics
+        or any(each.files for each in list(group.machine.archives.topics.values()))
+        or (group.log.bases[0] == 1 and not keeps_segment)
+    ):
         time.sleep(0.1)
     producer.send("orders", b"tea")
 """
 
 
 @pytest.mark.slow
-def test_a_directory_whose_gap_35a39b7_has_lost_is_backed_up(tmp_path: Path) -> None:
-    """That release dropped the archive file of a topic whose only record was redacted."""
+@pytest.mark.parametrize("segment", ["kept", "deleted"])
+def test_a_gap_that_35a39b7_has_lost_is_skipped_by_backups_and_reads(segment: str, tmp_path: Path) -> None:
+    """That release dropped the archive file of a topic whose only record was redacted.
+
+    It also ended the redaction up to a second before it deleted the segment with the record.
+    """
     data, backups = str(tmp_path / "log"), str(tmp_path / "backups")
-    released_build("35a39b7").python("-c", LOST_GAP, data)
+    released_build("35a39b7").python("-c", LOST_GAP, data, segment)
     CHECKOUT.python(*CLI, "backup", "create", backups, "--data", data)
-    with quorumlog.open(f"backup:{backups}") as log, log.consumer("orders", end="latest") as consumer:
-        assert [(each.offset, each.value) for each in consumer] == [(1, b"tea")]
+    for source in (data, f"backup:{backups}"):
+        with quorumlog.open(source) as log, log.consumer("orders", end="latest") as consumer:
+            assert [(each.offset, each.value) for each in consumer] == [(1, b"tea")], source
 
 
 @pytest.mark.parametrize("loss", ["record", "topic"])
