@@ -31,6 +31,7 @@ class Admitted(NamedTuple):
 
     request: FetchStreamRequest
     topics: Sequence[Topic | Exception]  # for each item of `add`
+    reserved: Sequence[int]  # for each item of `add`, how many partitions were counted against the limit
 
 
 class StreamPartitions:
@@ -64,8 +65,9 @@ class StreamPartitions:
         """
         _check_fields(request)
         if not request.add:
-            return Admitted(request, ())
-        self._reserve(sum(len(added.partitions) for added in request.add))
+            return Admitted(request, (), ())
+        reserved = [self._count_new(added) for added in request.add]
+        self._reserve(sum(reserved))
         deadline, work = deadline_of(self._call, WAIT_S), self._reads.scheduler.budget()
         await self._freshness.admit(request, deadline, catches_up=False)
         topics: list[Topic | Exception] = []
@@ -77,11 +79,15 @@ class StreamPartitions:
             await work.spend(_TOPIC_US + len(added.partitions) // 4)
         if any(map(_is_beyond_end, request.add, topics)):
             await self._freshness.admit(request, deadline)  # only an up-to-date node may report that
-        return Admitted(request, topics)
+        return Admitted(request, topics, reserved)
+
+    def _count_new(self, added: AddedPartitions) -> int:
+        """Return how many of these partitions the stream lacks. A seek only replaces a position."""
+        return len(set(added.partitions[:]).difference(self._by_topic.get(added.topic, ())))
 
     def _reserve(self, count: int) -> None:
         limit = self._reads.stream_partitions_max
-        if self._reads.stream_partitions + count > limit:
+        if count and self._reads.stream_partitions + count > limit:
             raise Refusal(
                 Reason.BUSY,
                 f"the consumers of this node already read {self._reads.stream_partitions} partitions, and "
@@ -113,10 +119,10 @@ class StreamPartitions:
         for removed in request.remove:
             await work.spend(_TOPIC_US + _PARTITION_US * len(removed.partitions))
             self._remove_numbers(removed.topic, removed.partitions[:])
-        for added, topic in zip(request.add, admitted.topics, strict=True):
+        for added, topic, reserved in zip(request.add, admitted.topics, admitted.reserved, strict=True):
             numbers = added.partitions[:]
             await work.spend(_TOPIC_US + _PARTITION_US * len(numbers))
-            self._count(-len(numbers))  # each is counted again when it gets a position
+            self._count(-reserved)  # each is counted again when it gets a position
             self._remove_numbers(added.topic, numbers)
             if isinstance(topic, Exception):
                 self._report(added.topic, numbers, topic)

@@ -98,6 +98,19 @@ async def test_removed_moved_and_failed_partitions_are_given_back(small):
     await until(lambda: reads.stream_partitions == 0)
 
 
+async def test_a_seek_needs_no_free_partitions_of_the_node(small):
+    await small.produce(batch_of("t", [b"v"]))
+    call = await opened(small, adding(range(6)))
+    await call.read()
+    again = adding(range(6))
+    again.number = 1
+    await call.write(again)
+    while (await call.read()).request_number != 1:
+        pass
+    assert small.node.services.reads.stream_partitions == 6
+    call.cancel()
+
+
 async def write_to_each(node, partitions, value):
     async with AsyncClient(node.address) as client, client.transaction() as transaction:
         for number in range(partitions):
