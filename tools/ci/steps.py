@@ -68,14 +68,15 @@ _RUNTIME: Final = (
     "unit/raft/test_outcomes.py unit/raft/test_hardstate.py unit/raft/test_accepting.py "
     "explore/simulation/test_replay.py"
 )
-# Together, these use each package that users get.
+# Together, these use each package that users get. The slowest file is first, so that no core waits for it.
 _DEPENDENCIES: Final = (
+    "cluster/tiering/test_s3_backups.py "
     "unit/client/test_frame_properties.py unit/client/test_scans.py unit/client/test_frames.py "
     "unit/proto/test_batch.py unit/proto/test_kafka_batch.py unit/node/test_server.py unit/node/test_tls.py "
     "unit/node/test_call_limit.py unit/node/test_encryption.py unit/node/test_http_metrics.py "
     "unit/node/test_http_api.py unit/node/test_tracing.py unit/command/test_output.py "
     "unit/client/test_client.py unit/embedded/test_log.py "
-    "unit/command/test_top.py unit/client/test_forking.py cluster/tiering/test_s3_backups.py "
+    "unit/command/test_top.py unit/client/test_forking.py "
     "cluster/kafka/test_transactions.py::test_admin_clients_see_open_and_ended_transactions"
 )
 
@@ -153,7 +154,7 @@ def _always() -> Iterator[Step]:
     yield _pytest("unit", "explore unit", "slow", *_COMPILER, workers="3", by="worksteal")
     yield _cluster("cluster", "slow")
     suites = " ".join(f"system/{suite}" for suite in _IN_GATE)
-    yield _pytest("system", suites, "quick", *_QUICK_CASES, workers="3")
+    yield _pytest("system", suites, "quick", *_QUICK_CASES, workers="3", by="worksteal")
 
 
 def gate_steps() -> list[Step]:
