@@ -219,6 +219,7 @@ def test_a_kafka_port_that_is_in_use_is_named(dev: Dev, command: tuple[str, ...]
     assert not dev.directory.exists()
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("command", [("dev", "start"), ("local",)])
 def test_kafka_without_its_extra_says_what_to_install(tmp_path: Path, command: tuple[str, ...]) -> None:
     program = "import runpy, sys; sys.modules['kio'] = None\n"

@@ -118,6 +118,7 @@ def check_readme(image: str, compose: list[str], clone: Path, **variables: str) 
         run([*compose, "down", "--volumes"], clone, **variables)
 
 
+@pytest.mark.long
 def test_the_readme_fails_over(compose_v2: list[str], image: str, clone: Path) -> None:
     check_readme(image, compose_v2, clone)
 

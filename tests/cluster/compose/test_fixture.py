@@ -51,6 +51,7 @@ def dropped_count(cluster, node_id):
     return int(cluster.container(node_id).exec_run(["python3", "-I", "-S", "-c", ROUTES]).output)
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize(
     "name",
     [pytest.param(each, marks=pytest.mark.long) if "nothing_to_do" in each else each for each in FAULT_CALLS],
@@ -59,6 +60,7 @@ def test_fault_calls(cluster, name):
     FAULT_CALLS[name](cluster)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "fault", [each if FAULTS[each][1] else pytest.param(each, marks=pytest.mark.long) for each in FAULTS]
 )
@@ -83,6 +85,7 @@ def test_paths_are_relative_to_the_override_file_whose_env_file_is_not_read(clus
     assert "QUORUMLOG_LOG__RETENTION_AGE=7d" not in attributes["Config"]["Env"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["kill", pytest.param("stop", marks=pytest.mark.long)])
 def test_a_cut_spares_the_next_owner_of_an_address_and_holds_across_a_restart(
     cluster, docker_engine, image, end
@@ -111,6 +114,7 @@ def test_a_cut_spares_the_next_owner_of_an_address_and_holds_across_a_restart(
     cluster.wait_caught_up()
 
 
+@pytest.mark.long
 def test_a_recreated_node_keeps_its_data_its_proxy_and_its_cut(cluster, next_image):
     node_id, topic = followers(cluster)[0], cluster.topic()
     cluster.client().append(topic, b"kept")

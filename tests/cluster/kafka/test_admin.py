@@ -358,6 +358,7 @@ def test_a_topic_keeps_the_id_that_it_got_in_the_first_moment_of_its_cluster(tmp
         assert wire.describe("early").topic_id == first
 
 
+@pytest.mark.long
 def test_configs_report_the_retention_in_effect(tmp_path):
     topics = {
         "default": ({}, "60000", str(1 << 30)),

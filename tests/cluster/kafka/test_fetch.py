@@ -326,6 +326,7 @@ def test_a_follower_knows_every_acknowledged_write(quorumlog_kafka_cluster):
             assert values_of(reader.receive().responses[0].partitions[0]) == [b"c"]
 
 
+@pytest.mark.long
 def test_a_node_that_is_cut_off_sends_its_clients_elsewhere(quorumlog_kafka_cluster):
     cluster = quorumlog_kafka_cluster
     name = cluster.topic()

@@ -111,6 +111,7 @@ def join_alone(wire, **options):
     return names
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("strategy", ["range", "cooperative-sticky"])
 def test_two_members_split_the_partitions_and_one_takes_over(scene, strategy):
     first = scene.member(partition_assignment_strategy=strategy)
@@ -132,6 +133,7 @@ def test_two_members_split_the_partitions_and_one_takes_over(scene, strategy):
     assert first.errors == second.errors == []
 
 
+@pytest.mark.long
 def test_the_partitions_of_a_killed_member_are_reassigned_when_its_session_expires(scene):
     settings = {"group.id": GROUP, "session.timeout.ms": 2_000, "heartbeat.interval.ms": 100}
     program = f"""if True:

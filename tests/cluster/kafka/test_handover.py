@@ -4,6 +4,8 @@ import select
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from tests.support.kafka.wire import Record, Wire, batch, production, records_of, roles
 from tests.support.waiting import eventually
 
@@ -40,6 +42,7 @@ def test_writes_keep_their_order_while_leadership_leaves_and_returns(quorumlog_k
     assert stored(client, len(sent)) == sent
 
 
+@pytest.mark.long
 def test_a_stopping_leader_serves_writes_until_the_producer_disconnects(quorumlog_kafka_cluster):
     cluster, client = quorumlog_kafka_cluster, quorumlog_kafka_cluster.client()
     client.create_topic("t")

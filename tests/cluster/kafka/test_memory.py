@@ -97,7 +97,7 @@ def repeating(kind, fields):
                 yield fields | {field.name: [inner]}
 
 
-@pytest.mark.sample(16)
+@pytest.mark.sample(48)
 @pytest.mark.parametrize("api", NAMED)
 def test_repeated_items(cluster, api):
     with Wire(cluster.bootstrap_servers) as wire:

@@ -34,6 +34,7 @@ def test_id_and_address_of_a_leader_hint_are_of_one_member(quorumlog_kafka_clust
         assert known[node.node_id] == f"{node.host}:{node.port}" == cluster.kafka_address(new)
 
 
+@pytest.mark.long
 def test_the_leader_is_a_listed_broker_also_without_a_majority(quorumlog_kafka_cluster):
     cluster = quorumlog_kafka_cluster
     name = cluster.topic()

@@ -280,6 +280,7 @@ def test_one_request_writes_to_many_partitions(wire):
 # Quotas.
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("kind", ["produce_bytes_per_s", "consume_bytes_per_s"])
 def test_a_client_beyond_its_quota_is_told_and_muted(quorumlog_kafka, wire, kind):
     client, records = quorumlog_kafka.client(), batch(bytes(100_000))

@@ -5,6 +5,7 @@ import ssl
 import time
 
 import aiokafka
+import pytest
 
 from quorumlog.client import AsyncClient
 from quorumlog.node.kafka import connection
@@ -18,6 +19,7 @@ from tests.support.waiting import UNIT_S
 PASSWORD, DEADLINE_S = "correct-horse-battery", 2 * UNIT_S
 
 
+@pytest.mark.long
 async def test_a_slow_password_check_succeeds_and_a_silent_client_is_disconnected(tmp_path, monkeypatch):
     matches = scram.matches
 

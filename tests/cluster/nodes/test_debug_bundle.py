@@ -6,10 +6,13 @@ import json
 import zipfile
 from pathlib import Path
 
+import pytest
+
 from quorumlog.command.main import main
 from tests.support.nodes import NodeCluster
 
 
+@pytest.mark.long
 def test_a_bundle_tells_of_each_node(cluster: NodeCluster, tmp_path: Path) -> None:
     path = tmp_path / "bundle.zip"
     servers = ",".join(node.client_address for node in cluster)

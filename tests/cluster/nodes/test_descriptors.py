@@ -34,6 +34,7 @@ def open_files(node: NodeProcess) -> int:
     return len(os.listdir(f"/proc/{node.pid}/fd"))
 
 
+@pytest.mark.long
 def test_a_node_at_its_limit_keeps_writing(start_cluster: StartCluster) -> None:
     cluster = start_cluster(1, {"log.segment_bytes": "64KiB"})
     node = cluster["n1"]

@@ -3,10 +3,13 @@
 import re
 import subprocess
 
+import pytest
+
 from quorumlog.testing.cluster import LocalCluster
 from tests.support.programs import found
 
 
+@pytest.mark.long
 def test_grpcurl_prints_the_reason_and_metadata_of_a_refusal(tmp_path):
     command = [found("grpcurl"), "-plaintext", "-d", '{"topic": "nowhere"}']
     with LocalCluster(tmp_path, 1) as cluster:

@@ -32,6 +32,7 @@ def end_listener(node, how, address):
     eventually(lambda: not order.exists(), "the node has carried out the order")
 
 
+@pytest.mark.sample(9)
 @pytest.mark.parametrize(
     ("listener", "how"), [*((each, "shut-down") for each in LISTENERS), ("wire.listen", "closed")]
 )

@@ -41,6 +41,7 @@ def test_a_kafka_node_writes_nothing_into_its_working_directory(tmp_path, monkey
     assert os.listdir() == ["data"]
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_process_says_where_it_serves_and_ends_with_zero(tmp_path: Path, number: signal.Signals) -> None:
     with process(tmp_path / "data") as node:
@@ -83,6 +84,7 @@ def test_a_process_that_cannot_start_says_why_and_ends_with_one(tmp_path: Path) 
         assert "the directory belongs to first" in node.stderr.read()
 
 
+@pytest.mark.long
 def test_a_node_starts_and_stops_while_its_output_is_full(tmp_path: Path) -> None:
     node = NodeProcess("n1", tmp_path, free_addresses(1)[0])
     node.configure({"cluster": "c", "peers": [f"n1={node.peer_address}"]})

@@ -234,6 +234,7 @@ def test_members_outlive_streams_that_reach_the_limit(proxies):
     assert 0 < resets < proxies["small"].log.read_text().count("/Join")
 
 
+@pytest.mark.long
 def test_a_producer_and_a_member_outlive_idle_timeouts(proxies):
     proxy = proxies["impatient"]
     with proxy.client() as client, client.producer(enable_idempotence=False) as producer:

@@ -59,6 +59,7 @@ def test_a_lagging_follower_waits_before_it_answers_a_session_read(cluster: Node
         assert asked.result().batches[0].base_offset == number
 
 
+@pytest.mark.long
 def test_a_session_read_that_cannot_be_reached_says_how_far_the_replica_is(cluster: NodeCluster) -> None:
     """Behind, it says so; it does not answer with less."""
     created = cluster.replica("n1").create_topic(TOPIC)

@@ -73,6 +73,7 @@ def test_lookups_are_current_before_the_node_notices_its_isolation(cluster, topi
     assert WARNING not in caplog.text
 
 
+@pytest.mark.long
 def test_the_address_of_a_stale_node_is_enough(cluster, topic, follower, caplog):
     cluster.isolate(follower)
     write(cluster, topic, b"new")
@@ -142,6 +143,7 @@ def test_a_follower_that_hears_the_leader_but_lags_is_reported(cluster, topic, f
     assert client.compare_replicas().equal
 
 
+@pytest.mark.long
 def test_verify_compares_the_members_when_a_removed_node_is_asked(cluster, topic, follower):
     cluster.remove(follower)
     with cluster.client().producer() as producer:
@@ -180,6 +182,7 @@ def test_a_resolved_transaction_joins_the_session(cluster, topic):
     assert values(client, topic, from_node=leader)[-1] == b"late"
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("fast_wire", [True, False])
 def test_a_reader_leaves_a_frozen_node_without_waiting_for_a_timeout(cluster, topic, fast_wire, monkeypatch):
     monkeypatch.setattr(silence, "DEAD_S", 600.0)

@@ -77,6 +77,7 @@ def whole(receiver: TraceReceiver, root: str, *last: str) -> dict[str, Any]:
     return eventually(complete, f"{root} with {last}")
 
 
+@pytest.mark.long
 async def test_a_record_that_is_sent_to_a_follower(
     cluster: NodeCluster, receiver: TraceReceiver, provider: TracerProvider
 ) -> None:

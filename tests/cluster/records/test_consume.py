@@ -99,6 +99,7 @@ def test_readers_wait_at_the_tail(nodes, leader, follower):
     assert [values(next(stream).records) for _ in range(2)] == [[b"a"], [b"b"]]
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     ("record", "count"),
     [
@@ -145,6 +146,7 @@ def test_a_node_that_is_cut_off_serves_only_stale_reads(nodes, leader, follower,
     assert values(follower.read(topic, allow_stale=True)) == [b"a"]
 
 
+@pytest.mark.long
 def test_readers_that_wait_after_a_redacted_record_hold_no_buffer_space(nodes, leader):
     topic = nodes.topic()
     leader.produce(topic, *[bytes(MIB)] * 7, b"redacted")

@@ -148,6 +148,7 @@ def test_the_retry_policy_never_repeats_a_write_without_a_producer(nodes, leader
     assert values(leader.read(topic)) in ([b"before"], [b"before", b"once"])
 
 
+@pytest.mark.long
 def test_the_health_check_follows_a_node_that_is_cut_off(nodes, follower, follower_id):
     def serves(service="quorumlog.v1.Records"):
         request = health_pb2.HealthCheckRequest(service=service)

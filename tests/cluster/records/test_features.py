@@ -41,6 +41,7 @@ def test_records_are_encrypted_on_disk(nodes, follower, directory):
     assert not files_with(directory, secret)
 
 
+@pytest.mark.long
 def test_a_record_above_the_limit_of_grpc_has_a_response_of_its_own(nodes, follower, follower_id):
     topic = nodes.topic()
     follower.produce(topic, b"a", bytes(5 * MIB), b"c")

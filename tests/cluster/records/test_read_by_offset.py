@@ -79,6 +79,7 @@ def test_a_lagging_follower_obeys_the_consistency(nodes, follower_id):
         assert reader.read_many(topic, 0, 5, from_node=follower_id, consistency="committed").next_offset == 1
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("fault", ["kill", "pause"])
 def test_appends_and_reads_fail_over(nodes, fault):
     topic, client = nodes.topic(), nodes.client()
@@ -92,6 +93,7 @@ def test_appends_and_reads_fail_over(nodes, fault):
     assert [each.value for each in client.read_many(topic, 0, 9, from_node="leader")] == [b"before", b"after"]
 
 
+@pytest.mark.long
 def test_a_read_at_the_leader_leaves_a_frozen_one(nodes, monkeypatch):
     monkeypatch.setattr(silence, "DEAD_S", 3_600.0)  # so that no timeout ends the first attempt
     topic = nodes.topic()
@@ -166,6 +168,7 @@ def run(program, *arguments, **options):
     return done.stdout.strip()
 
 
+@pytest.mark.long
 def test_the_calls_work_in_forked_children(nodes):
     assert run(FORKING, nodes.servers, nodes.topic()) == "5"
 

@@ -30,12 +30,14 @@ def cluster(processes):
     processes.reset()
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("fault", FAULTS)
 def test_no_protocol_finds_a_way_around_a_fault(cluster, fault):
     with ExitStack() as stack:
         check_fault(cluster, fault, stack)
 
 
+@pytest.mark.long
 def test_a_cut_of_one_node_reaches_a_child_process_until_the_reset(cluster):
     check_child_and_reset(cluster)
 
@@ -56,6 +58,7 @@ def test_while_packets_vanish_a_program_does_not_notice_that_a_node_has_died(clu
                     connection.recv(1)
 
 
+@pytest.mark.long
 def test_with_tls_the_nodes_advertise_the_proxy_too(tmp_path):
     """The fixture has called the ordinary port first."""
     with LocalCluster(tmp_path, 1, tls=True, proxied=True) as cluster:
@@ -67,6 +70,7 @@ def test_with_tls_the_nodes_advertise_the_proxy_too(tmp_path):
             producer.send(topic, b"around the proxy")
 
 
+@pytest.mark.long
 def test_wrong_arguments_and_a_cluster_without_a_proxy_are_refused(cluster, tmp_path):
     for fault in (cluster.cut_clients, cluster.lose_responses, cluster.slow_clients):
         with pytest.raises(ValueError, match="n9"):
@@ -77,6 +81,7 @@ def test_wrong_arguments_and_a_cluster_without_a_proxy_are_refused(cluster, tmp_
         plain.cut_clients()
 
 
+@pytest.mark.long
 def test_without_discovery_a_client_uses_only_the_given_address(cluster):
     """It could reach the other nodes, as a client behind Toxiproxy can."""
     leader, topic = cluster.wait_leader(), cluster.topic()

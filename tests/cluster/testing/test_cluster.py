@@ -200,6 +200,7 @@ def test_a_node_reports_its_disk_faults(cluster: LocalCluster) -> None:
     eventually(lambda: "DISK" not in str(client.status().node(follower).alarms).upper(), "no disk alarm")
 
 
+@pytest.mark.long
 def test_a_removed_leader_rejoins_at_the_reset(cluster: LocalCluster) -> None:
     def are_all_connected():  # after an earlier test's partition, the followers may still be redialling
         nodes = cluster.client().status().nodes

@@ -12,6 +12,7 @@ def processes(tmp_path_factory):
         yield cluster
 
 
+@pytest.mark.sample(5)
 @pytest.mark.parametrize("name", FAULT_CALLS)
 def test_fault_calls(processes, name):
     try:

@@ -81,7 +81,7 @@ FAULTS = {
 }
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("fault", FAULTS)
 def test_a_fault_holds_back_one_follower_under_tls(cluster, fault):
     topic, client = cluster.topic(), cluster.client()

@@ -72,6 +72,7 @@ def test_one_cluster_for_all_and_topics_for_each(pytester: pytest.Pytester) -> N
     pytester.runpytest_subprocess(*PLAIN).assert_outcomes(passed=3)
 
 
+@pytest.mark.long
 def test_only_a_failed_tests_report_has_the_nodes_logs(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(_FAILING)
     run = pytester.runpytest_subprocess(*PLAIN, "-rA", "-k", "test_own")

@@ -52,6 +52,7 @@ class Program:
         return stream == call == Target(address, no_forward=True)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("reset", [True, False], ids=["connections are reset", "packets vanish"])
 def test_all_kinds_of_writes_continue_through_a_follower(cluster, reset):
     programs = [Program(cluster, fast_wire=each) for each in (True, False)]

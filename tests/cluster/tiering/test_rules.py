@@ -60,6 +60,7 @@ def test_only_own_names_are_parsed_and_no_prefix_covers_a_sibling():
     }
 
 
+@pytest.mark.long
 def test_a_node_without_a_bucket_imports_no_s3_client(tmp_path):
     program = (
         "import quorumlog, sys\n"

@@ -58,6 +58,7 @@ def test_it_writes_and_reads_through_a_follower(commit: str, nodes: LocalCluster
         records.resume(client, commit)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("commit", first_and_last(COMMITS))
 def test_it_reads_its_own_write_at_a_lagging_follower(commit: str, nodes: LocalCluster) -> None:
     # The last retry may have too little time for a response. The first release has no class Timeout for that.

@@ -41,7 +41,7 @@ def test_a_case_gives_a_row_and_an_object(tmp_path: Path) -> None:
     assert list((tmp_path / "var").iterdir()) == []
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_unknown_case_is_refused_with_those_that_there_are() -> None:
     run = bench("--only", "produce-awaitd")
     assert run.returncode == 2

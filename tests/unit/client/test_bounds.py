@@ -94,7 +94,7 @@ def test_a_huge_file_is_not_read(tmp_path):
         read_path(tmp_path / "huge")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_slow_expression_leaves_out_only_its_slow_names(monkeypatch, caplog):
     monkeypatch.setattr(expressions, "MATCH_S", 1.0)
     matcher = Expressions([re.compile("(a+)+b", re.IGNORECASE)])

@@ -22,7 +22,7 @@ from tests.support.fake_node import FakeCluster, Refused
 from tests.support.tokens import token_of
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_connecting_fails_in_time_with_every_endpoint_and_its_cause() -> None:
     (closed,) = free_ports(1)
     with silent_port() as silent:

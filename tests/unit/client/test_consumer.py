@@ -76,7 +76,7 @@ async def test_several_partitions_and_topics_are_read_each_in_its_order(cluster:
     assert sum(map(len, seen.values())) == 95
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_nothing_is_an_empty_list_not_an_error(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client, client.consumer("one") as consumer:
         assert await consumer.getmany() == []

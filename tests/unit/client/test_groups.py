@@ -271,7 +271,7 @@ async def test_what_is_done_is_committed_meanwhile(log: AsyncEmbeddedLog) -> Non
         assert (await log.describe_group("billing")).offsets == {ONE: 3}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_consumer_that_vanishes_loses_its_partitions(log: AsyncEmbeddedLog) -> None:
     lost = log.consumer("one", group="billing", **IMPATIENT)
     await lost.start()
@@ -587,7 +587,7 @@ def test_a_record_that_failed_is_not_done_however_the_consumer_ends(tmp_path: Pa
             assert log.describe_group(ending.__name__).offsets == {ONE: 3}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_slow_program_keeps_its_partitions(tmp_path: Path) -> None:
     """Heartbeats do not wait for the program's thread."""
     with quorumlog.open(tmp_path / "log") as log:
@@ -604,7 +604,7 @@ def test_a_slow_program_keeps_its_partitions(tmp_path: Path) -> None:
         eventually(lambda: log.describe_group("billing").offsets == {ONE: 1}, "the record counts")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_program_that_asks_for_nothing_loses_its_partitions_if_the_group_says_so(
     log: AsyncEmbeddedLog,
 ) -> None:
@@ -672,7 +672,7 @@ async def test_a_group_that_no_one_uses_is_deleted(quick_expiry: None, log: Asyn
         await asyncio.sleep(0.05)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_quotas(log: AsyncEmbeddedLog, caplog: pytest.LogCaptureFixture) -> None:
     await log.set_quota("embedded", produce_bytes_per_s=50_000)
     await log.set_quota("billing-*", consume_bytes_per_s=1)

@@ -57,6 +57,7 @@ async def test_large_jobs_are_decompressed_only_while_there_is_buffer_space(log:
             assert sys.getrefcount(job) == references, "it is not kept until the commit"
 
 
+@pytest.mark.long
 async def test_a_busy_worker_gives_back_jobs_that_it_has_not_fetched(
     log: AsyncEmbeddedLog, monkeypatch: pytest.MonkeyPatch
 ) -> None:

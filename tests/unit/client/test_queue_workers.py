@@ -77,7 +77,7 @@ def _without_codec(*_: object) -> None:
 # Slow jobs.
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_slow_job_holds_up_no_others(log: AsyncEmbeddedLog, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(options, "_LOOK_MS", 20)
     monkeypatch.setattr(jobs, "_KEEP_S", 0.1)
@@ -405,7 +405,7 @@ with quorumlog.open(sys.argv[1]) as log:
 """
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_hung_thread_holds_up_neither_close_nor_the_exit(tmp_path: Path) -> None:
     command = [sys.executable, "-c", _HANGS, str(tmp_path / "log")]
     ended = subprocess.run(command, capture_output=True, text=True, timeout=20 * UNIT_S, check=True)

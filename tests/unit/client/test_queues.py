@@ -207,7 +207,7 @@ async def test_a_seek_ends_what_is_in_flight(log: AsyncEmbeddedLog) -> None:
         assert len(await done_by(queue)) == 40
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_delayed_jobs(log: AsyncEmbeddedLog) -> None:
     await log.create_topic("later")
     queue = log.queue("later", **IDLE)
@@ -262,7 +262,7 @@ async def test_a_queue_is_paused_and_resumed(log: AsyncEmbeddedLog) -> None:
     assert len(await done_by(log.queue("jobs", group="mail", idle_ms=int(2_000 * UNIT_S)))) == 40
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_limits(log: AsyncEmbeddedLog) -> None:
     async with log.queue("jobs", **IDLE) as queue:
         await (await anext(queue)).ack()

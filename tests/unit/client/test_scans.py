@@ -173,6 +173,7 @@ def test_a_trimmed_or_recreated_topic_is_an_error(log):
         scan.to_table()
 
 
+@pytest.mark.long
 def test_batches_are_bounded_and_an_abandoned_read_frees_its_consumer(log):
     scan = log.scan(topic_of(log, [bytes(100_000)] * 120, [b""] * 70_000))
     sizes = [(len(batch), batch.nbytes) for batch in scan]
@@ -212,6 +213,7 @@ def random_value(choose):
     return choose([None, text.encode(), text.encode(), f" {text}\r\n".encode()])
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("is_inferred", [True, False])
 def test_each_row_is_what_json_loads_makes_of_its_value(log, is_inferred):
     import pyarrow as pa
@@ -331,6 +333,7 @@ def test_null_field_infers_text_for_mixed_types(log, mixed):
         assert row == {"x": texts[-2:], "parse_error": None}
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("options", [{"infer_rows": 1}, {"schema": {"n": "int8", "s": "string"}}], ids=str)
 def test_all_advice_works_when_followed(log, options):
     values = [*MALFORMED, b'{"new":1}', b'{"new":1,"n":"-"}', b'{"\\u0000":1}']

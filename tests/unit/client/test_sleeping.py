@@ -70,7 +70,7 @@ async def test_a_new_leader_is_found_while_the_old_one_sleeps(cluster: FakeClust
         await call(client)
 
 
-@pytest.mark.sample(6)
+@pytest.mark.sample(18)
 @pytest.mark.parametrize("call", READS.values(), ids=READS.keys())
 async def test_a_read_that_no_node_answers_ends_as_a_timeout(cluster: FakeCluster, call: Call) -> None:
     client = AsyncClient(addresses(cluster), request_timeout_ms=500, attempt_timeout_ms=HOUR_MS)

@@ -205,7 +205,7 @@ async def test_a_commit_that_is_cancelled_is_not_written_again_at_the_shutdown(l
     assert (await committed(log), await results(log)) == (COUNT, ALL)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_sigterm_commits_and_ends_the_process_although_a_handler_hangs(tmp_path):
     program = """
 import os, signal, sys, threading, quorumlog

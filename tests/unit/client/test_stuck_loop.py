@@ -95,6 +95,7 @@ def test_a_call_without_a_deadline_outlasts_a_stall(log):
         assert waiting.result().value == b"value"
 
 
+@pytest.mark.long
 def test_a_loop_that_responds_ends_the_call_itself():
     assert LoopThread.shared().run(asyncio.sleep(2.2, "result"), WaitLimit(0, Timeout)) == "result"
 

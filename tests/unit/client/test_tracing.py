@@ -316,7 +316,7 @@ print(*[name for name in sys.modules if name.startswith("opentelemetry")])
 """
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_program_without_opentelemetry_imports_nothing_of_it(tmp_path: Path) -> None:
     program = [sys.executable, "-c", PROGRAM, str(tmp_path / "log")]
     done = await asyncio.to_thread(

@@ -249,7 +249,7 @@ logging.config.dictConfig({"version": 1})
 """
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 @pytest.mark.parametrize(("is_embedded", "method"), [(False, "send"), (False, "submit"), (True, "send")])
 def test_a_logging_handler_may_produce(distant, tmp_path, is_embedded, method):
     place = str(tmp_path / "log") if is_embedded else ",".join(addresses(distant))

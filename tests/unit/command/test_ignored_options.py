@@ -10,7 +10,7 @@ __all__ = ["client", "node", "start_node"]
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.sample(3)
+@pytest.mark.sample(6)
 @pytest.mark.parametrize(
     ("words", "warning"),
     [

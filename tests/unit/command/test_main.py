@@ -100,7 +100,7 @@ async def test_where_to_start_and_when_to_stop(cluster: FakeCluster) -> None:
         assert (await run(cluster, "consume", "one", *arguments)).out.split() == expected, arguments
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_a_line_that_is_too_long_is_reported_and_skipped(cluster: FakeCluster) -> None:
     produced = await run(cluster, "produce", "one", stdin=b"a\n" + b"x" * (1 << 21) + b"\nb\n")
     assert produced.code == 1
@@ -191,7 +191,7 @@ async def test_a_topic_that_does_not_exist_is_reported_with_advice(cluster: Fake
         assert "hint: create it: quorumlog topic create nope" in done.err
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_lines_that_do_not_match_are_reported_and_the_others_sent(cluster: FakeCluster) -> None:
     lines = b"0 k a\nnonsense\n x b\n9 k c\n2 k d"
     produced = await run(cluster, "produce", "t", "-f", "%p %k %v", stdin=lines)
@@ -514,7 +514,7 @@ async def test_a_pause_of_a_non_blocking_input_is_not_its_end(cluster: FakeClust
     assert b"5 records acknowledged" in err
 
 
-@pytest.mark.slow
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("unbuffered", ["", "1"])
 async def test_a_non_blocking_pipe_gets_every_line(cluster: FakeCluster, unbuffered: str) -> None:
     """A slow reader gets all data, even if a pipe cannot hold it at once."""

@@ -29,7 +29,7 @@ def test_there_is_a_line_every_few_seconds(capsys: pytest.CaptureFixture[str]) -
     assert [line.partition(" ")[0] for line in lines] == [f"{n * int(LINE_EVERY_S)}" for n in range(1, 5)]
 
 
-@pytest.mark.slow
+@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     ("words", "is_shown"), [("verify", True), ("verify --no-progress", False), ("-q verify", False)]
 )

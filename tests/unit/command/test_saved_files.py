@@ -129,7 +129,7 @@ async def test_produce_reads_saved_files(node, client, flags, given, expected):
     assert [each[:2] for each in await contents(client, "t")] == expected
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_json_carries_the_largest_records(node, client):
     await client.create_topic("t")
     await client.create_topic("copy")

@@ -80,7 +80,7 @@ async def test_a_queue_without_a_worker_shows_its_delayed_jobs_and_no_count_of_r
     assert delayed.split()[:3] == ["mails", "-", "-"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_errors_name_the_option_of_the_running_command(node, cli):
     async with AsyncClient(node.address) as client:
         await client.create_topic("mails")
@@ -89,7 +89,7 @@ async def test_errors_name_the_option_of_the_running_command(node, cli):
     assert "error: --requests: " in await cli("quota set app --requests -1")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_topic_settings_are_shown_without_rounding(cli):
     await cli("topic create clicks")
     altered = await cli("topic alter clicks -c retention=60h -c retention_bytes=10GB")
@@ -124,7 +124,7 @@ def test_unknown_lag_is_not_shown_as_zero() -> None:
     assert rows(replace(PARTITION, offset=1000)) == [["billing", "orders", "0", 0, 0]]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_the_lag_before_the_first_worker_is_null_and_passes_no_check(node):
     async def lag() -> tuple[int, object, object]:
         checked = await run(None, "-s", node.address, "group", "lag", "mailer", "--most", "10", "-o", "json")

@@ -9,7 +9,7 @@ from quorumlog.client import QuorumlogError
 from quorumlog.node.machine.group import groups
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_full_table_raises_the_alarm_and_logs_one_refusal(tmp_path, monkeypatch, caplog):
     async def logged(text):
         async with asyncio.timeout(30):

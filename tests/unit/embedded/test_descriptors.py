@@ -67,7 +67,7 @@ def run_without_a_reserve(path: Path) -> None:
         assert count(log) == written >= 6
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("program", [use_the_reserve, run_without_a_reserve])
 def test_the_log_outlives_the_shortage(path: Path, program: Callable[[Path], None]) -> None:
     process = multiprocessing.get_context("spawn").Process(target=program, args=(path,))

@@ -116,7 +116,7 @@ def test_a_node_warns_of_an_untested_grpcio(version, warns, monkeypatch, caplog)
     assert [(each.levelno, each.args[0]) for each in caplog.records] == [(logging.WARNING, version)] * warns
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_burst_on_one_channel_succeeds_although_it_arrives_while_the_node_is_busy(tmp_path):
     node = await LocalNode.start(config_for(tmp_path), queues_calls=True)
     await node.create("orders")

@@ -211,7 +211,7 @@ async def test_a_stalled_sender_is_dropped_when_another_waits(node, budget, send
     other.release()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_waiting_connection_gets_pongs(node, budget):
     (other,) = fill(budget.large)
     async with over_wire(Method.PRODUCE, node, LARGE) as wire:

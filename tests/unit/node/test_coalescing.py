@@ -197,7 +197,7 @@ async def test_readers_cannot_tell_a_merged_run(start_node, tmp_path, monkeypatc
         assert await observe() == merged
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize(("partitions", "counts"), [(1, [250]), (2, [100, 100, 50])])
 async def test_a_merged_batch_is_no_longer_than_a_partitions_turn(start_node, partitions, counts):
     node = await start_node()

@@ -134,7 +134,7 @@ async def test_a_replaced_connection_closes_after_its_last_stream(start_node, fa
         await link.close()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_errors_keep_no_grpc_call_and_so_no_connection(start_node):
     def calls():
         return sum(grpc.aio.Call in type(each).__mro__ for each in gc.get_objects())

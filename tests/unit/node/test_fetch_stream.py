@@ -442,7 +442,7 @@ async def test_credit_is_read_while_an_added_partition_waits_for_its_session_tok
     assert await stream.values() == {("a", 1): [b"value"]}
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("is_live", [False, True], ids=["replay", "live"])
 async def test_a_quota_slows_a_stream_down_without_ending_it(node, client, streams, is_live):
     await node.create("a", 4)

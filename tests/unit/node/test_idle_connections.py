@@ -56,7 +56,7 @@ async def test_the_retry_never_uses_the_broken_connection(proxied):
         assert (await client.status()).node("n2").error == ""
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_keepalive_finds_a_broken_connection_without_a_call(proxied):
     _, proxy = proxied
     await asyncio.sleep(0.2)

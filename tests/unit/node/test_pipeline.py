@@ -170,7 +170,7 @@ async def test_a_replaced_leader_still_answers_its_calls_and_the_new_one_gets_th
     assert await reason_of(sent[1]) == "OUTCOME_UNKNOWN"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_the_follower_enforces_deadlines_if_the_leader_is_silent(scripted):
     leader, follower = scripted
     follower.node._parts.router._write_timeout_s = 1.0

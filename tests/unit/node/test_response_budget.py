@@ -62,7 +62,7 @@ async def until_overdue(budget: ResponseBudget, count: int) -> None:
     budget.write_timeout_s = 0.3
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_slow_stream_continues_while_nobody_needs_its_memory(node: LocalNode) -> None:
     for _ in range(100):
         await node.produce(batch_of("orders", [bytes(200_000)]))
@@ -72,7 +72,7 @@ async def test_a_slow_stream_continues_while_nobody_needs_its_memory(node: Local
     assert [each.offset async for page in stream for each in page.records] == list(range(101))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_stream_that_is_not_read_while_others_wait_ends_and_says_why(
     node: LocalNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -141,7 +141,7 @@ async def test_who_waits_for_room_gets_it_from_those_who_do_not_read(
     await until(lambda: budget.held_bytes == 0)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_too_many_overdue_answers_are_cut_and_a_few_are_left(
     node: LocalNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:

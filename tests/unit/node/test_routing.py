@@ -83,7 +83,7 @@ async def test_a_follower_that_is_asked_not_to_forward_says_who_leads(pair: Pair
     ].base_offset == 0
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_without_a_leader_a_write_is_unavailable(start_node: StartNode) -> None:
     node = await start_node(leads=False, raft__election_timeout_max="410ms")
     for metadata in ((), STAY):

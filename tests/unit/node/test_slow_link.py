@@ -83,7 +83,7 @@ async def test_a_stream_ends_when_its_node_falls_silent(start_node):
         await link.close()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_first_call_reaches_a_node_whose_handshake_outlasts_the_first_attempt(
     start_node, monkeypatch
 ):

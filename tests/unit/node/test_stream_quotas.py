@@ -51,7 +51,7 @@ class Waiter:
         self._others.release()
 
 
-@pytest.mark.slow
+@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     ("size", "limits"),
     [
@@ -98,7 +98,7 @@ async def throttled_records_stream(leader, node):
 
 @pytest.mark.parametrize("at", [0, 1], ids=["leader", "follower"])
 @pytest.mark.parametrize("ending", ["OK", "BUSY", "SHUTTING_DOWN"])
-@pytest.mark.slow
+@pytest.mark.sample(6)
 async def test_a_throttled_records_stream_ends_only_for_memory_or_a_shutdown(pair, at, ending):
     leader, node = pair[0], pair[at]
     node.node.services._record_streams._timeout_s = 0.1

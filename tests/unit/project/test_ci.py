@@ -43,7 +43,7 @@ def test_every_step_runs_after_a_failure_and_only_failed_steps_are_repeated(tmp_
     assert (code, ran, record.failed) == (0, ["a", "absent", "c"], {})
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_only_the_failed_tests_of_a_step_are_repeated(tmp_path, capfd):
     (tmp_path / "pytest.ini").touch()
     note = f"print(case, file=open({str(tmp_path / 'ran')!r}, 'a'), flush=True)"

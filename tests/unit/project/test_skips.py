@@ -76,7 +76,7 @@ def test_only_allowed_skips_and_expected_failures_pass(tmp_path: Path, workers: 
     assert run(tmp_path, *options) == (1, SKIPPING)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_skipped_module_alone_fails_a_parallel_run(tmp_path: Path) -> None:
     assert run(tmp_path, "--strict-skips", "--numprocesses=1", "-k", "test_passing") == (1, {"test_module"})
 
