@@ -68,7 +68,6 @@ def test_every_node_knows_where_each_epoch_ends(quorumlog_kafka_cluster):
             assert fetch_error(wire, last) == ErrorCode.none
 
 
-@pytest.mark.long
 async def test_an_epoch_can_end_inside_a_merged_batch(start_node):  # noqa: F811
     address, epochs = free_addresses(1)[0].client, []
 
@@ -90,7 +89,6 @@ async def test_an_epoch_can_end_inside_a_merged_batch(start_node):  # noqa: F811
     assert found == list(zip(epochs, (4, 8, 12), strict=True))
 
 
-@pytest.mark.long
 def test_after_each_restore_the_epoch_is_higher_and_a_consumer_returns_to_the_end_of_the_backup(tmp_path):
     data, read = tmp_path / "cluster" / "n1", []
     with KafkaCluster(tmp_path / "cluster", 1) as cluster:

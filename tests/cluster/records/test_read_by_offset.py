@@ -79,7 +79,6 @@ def test_a_lagging_follower_obeys_the_consistency(nodes, follower_id):
         assert reader.read_many(topic, 0, 5, from_node=follower_id, consistency="committed").next_offset == 1
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize("fault", ["kill", "pause"])
 def test_appends_and_reads_fail_over(nodes, fault):
     topic, client = nodes.topic(), nodes.client()

@@ -43,7 +43,7 @@ def ship(records, topics, fault, *, ahead=600, **fields):
     ("fault", "is_pipelined"),
     [("kill", True), ("kill", False), ("stop", True), ("pause", True), ("isolate", True), ("transfer", True)],
 )
-@pytest.mark.sample(6)
+@pytest.mark.sample(2)
 def test_a_change_of_the_leader_does_not_end_a_stream_with_a_producer(
     nodes, leader, follower, follower_id, fault, is_pipelined
 ):

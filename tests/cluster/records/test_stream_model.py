@@ -125,7 +125,6 @@ class Generator:
         )
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize("node", ["leader", "follower"])
 def test_a_stream_equals_its_requests_one_at_a_time(nodes, leader, follower, node):
     generator = Generator(random.Random(seed_for(f"stream model {node}")))

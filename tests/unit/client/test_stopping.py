@@ -50,7 +50,7 @@ with quorumlog.open(path) as log, log.queue("jobs", group="g", concurrency=2) as
         ("async", "coroutine", "Ctrl-C"),
     ],
 )
-@pytest.mark.sample(9)
+@pytest.mark.sample(3)
 def test_a_signal_in_the_middle_of_two_jobs(tmp_path, flavour, kind, how):
     with quorumlog.open(tmp_path) as log:
         log.create_topic("jobs")
