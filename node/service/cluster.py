@@ -13,6 +13,7 @@ from typing import Protocol
 
 from quorumlog.node.base.leadership import Leadership
 from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.reserved_topics import lag_work_us
 from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.base.signal import Signal
 from quorumlog.node.config.node_config import Config
@@ -26,6 +27,7 @@ from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import OutcomeUnknown
+from quorumlog.raft.base.pace import LoopPace
 
 _TIMEOUT_S = 1.0  # the default timeout for other nodes' responses
 _TIMEOUT_S_MAX = 30.0
@@ -48,7 +50,7 @@ class FigureService:
         self._raft_group = raft_group
         self._queues = queues
 
-    def fill(self, figures: service_pb2.Figures, caller: Caller) -> None:
+    async def fill(self, figures: service_pb2.Figures, caller: Caller) -> None:
         """Add read traffic and queue job counts to a status response; with TLS, only if a node asks."""
         if caller.identity is not None and not caller.identity.is_node:
             return
@@ -56,9 +58,11 @@ class FigureService:
             if traffic.records_out:
                 figures.records_out[topic_id] = traffic.records_out
                 figures.bytes_out[topic_id] = traffic.bytes_out
+        pace = LoopPace()
         for group in self._raft_group.machine.groups.active():
             if group.kind == entry_pb2.GROUP_QUEUE and (totals := self._queues.totals(group)) is not None:
                 figures.queues.add(group_id=group.group_id, **totals._asdict())
+                await pace.spend(lag_work_us(group))
 
 
 class StatusSource(Protocol):
@@ -104,7 +108,7 @@ class ClusterService:
             )
         response = await self._statuses.gather(None if request.local else call.time_left_s(asked_s))
         if request.with_figures:
-            self._figures.fill(response.figures, call.caller)
+            await self._figures.fill(response.figures, call.caller)
         return response.SerializeToString()
 
     async def _wait_for_successor(self, leader_id: str, deadline: Deadline) -> None:

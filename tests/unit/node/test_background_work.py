@@ -3,6 +3,7 @@
 import asyncio
 from itertools import product
 
+import grpc.aio
 import pytest
 
 from quorumlog.client import AsyncClient
@@ -12,6 +13,8 @@ from quorumlog.node.cleaner.survey import Survey
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.proto import entry_pb2 as pb
+from quorumlog.proto.service_pb2 import StatusRequest
+from quorumlog.proto.service_pb2_grpc import ClusterStub
 from tests.support.waiting import until
 from tests.support.work import counting
 
@@ -61,6 +64,11 @@ def starts(topics):
     return [topic.partitions[0].start_offset for topic in topics]
 
 
+def followed(dispatcher):
+    """Return how many partitions a dispatcher has last seen. It remembers 16 bytes for each."""
+    return sum(map(len, dispatcher._seen.values())) // 16
+
+
 async def test_concurrent_trims_and_deletions_get_an_entry_each(site):
     topics = [await site.topic(f"t{each}", 1) for each in range(6)]
     trims = [site.apply(move_starts=pb.MoveStarts(topics=[{"topic_id": x.topic_id}])) for x in topics]
@@ -107,9 +115,9 @@ async def test_the_steps_of_a_trim_end_when_their_reason_may_be_gone(site, monke
 async def test_the_queues_of_a_grown_topic_follow_over_several_turns(site):
     await site.topic("jobs", 1, groups=40, kind=pb.GROUP_QUEUE)
     manager = site.services.queues._manager
-    with counting("queue/queue_partition.py") as work:
+    with counting("queue/dispatcher.py") as work:
         await site.client.add_partitions("jobs", 400)
-        await until(lambda: all(len(each.partitions) == 400 for each in manager._dispatchers.values()))
+        await until(lambda: all(followed(each) == 400 for each in manager._dispatchers.values()))
     assert len(manager._dispatchers) == 40
     assert work.longest_step < work.total / 8
 
@@ -121,13 +129,22 @@ async def test_a_queue_that_waits_for_its_turn_is_current_when_it_is_used(site):
     def use_all():
         if len(topic.partitions) == 400 and not seen:
             seen.append(len(manager._stale))
-            seen.extend(len(manager.dispatcher(each.group_id)[0].partitions) for each in site.machine.groups)
+            seen.extend(followed(manager.dispatcher(each.group_id)[0]) for each in site.machine.groups)
 
     site.node.raft_group.consensus.on_applied.append(use_all)
     await site.client.add_partitions("jobs", 400)
     await until(lambda: seen)
     assert seen[0] > 30
     assert seen[1:] == [400] * 40
+
+
+async def test_the_leader_counts_the_jobs_of_all_queues_over_several_turns(site):
+    await site.topic("jobs", 400, groups=100, kind=pb.GROUP_QUEUE)
+    async with grpc.aio.insecure_channel(site.node.address) as channel:
+        with counting("queue/inspection.py") as work:
+            status = await ClusterStub(channel).Status(StatusRequest(local=True, with_figures=True))
+    assert [each.ready for each in status.figures.queues] == [400] * 100
+    assert work.longest_step < work.total / 2  # on a busy machine, the slices grow
 
 
 async def test_the_survey_rests_between_lookups(site):

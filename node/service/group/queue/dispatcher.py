@@ -5,7 +5,9 @@ until all workers have reported the jobs that they hold, or until HELLO_S has pa
 a job only if its worker has failed or reconnects too late.
 
 To keep idle partitions free of cost, only *active* ones are examined: those with jobs that are in flight,
-delayed or waiting for a retry, and those with an append or acknowledgement since the last dispatch.
+delayed or waiting for a retry, and those with an append or acknowledgement since the last dispatch. A
+partition has a QueuePartition only while the leader knows more about it than its committed offset. Objects
+for all partitions of all queues could take a gigabyte, and each full garbage collection would take seconds.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ from typing import Final, NamedTuple
 
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.ownership import Ownership
+from quorumlog.node.machine.group.settled import Run
 from quorumlog.node.machine.topics import Topics
 from quorumlog.node.service.group.assignors import PartitionKey
 from quorumlog.node.service.group.queue.queue_partition import QueuePartition, Range
@@ -60,6 +63,10 @@ class Backlog:
             del counts[partition]
         if not counts:
             del self._ready[topic_id]
+
+    def forget(self, topic_id: int) -> None:
+        """Remove the jobs of a deleted topic."""
+        self.total -= sum(self._ready.pop(topic_id, {}).values())
 
     def begin_round(self) -> None:
         """Rebase the per-topic delivery counts, so that a topic that was idle cannot starve the others."""
@@ -164,6 +171,7 @@ class Dispatcher:
         self._partitions: dict[PartitionKey, QueuePartition] = {}
         # The active partitions, as the module docstring defines them.
         self._active: dict[PartitionKey, QueuePartition] = {}
+        self._uncounted: dict[PartitionKey, None] = {}  # they become active at the next dispatch
         self._backlog = Backlog()
         self._seen: dict[int, bytes] = {}  # topic id -> its offsets and grants at the last changed()
         self.topic_ids = frozenset[int]()  # the topics for which appended() must be called
@@ -193,12 +201,11 @@ class Dispatcher:
         self._silent.discard(member_id)
         brought: dict[PartitionKey, set[int]] = {}
         for job in jobs:
-            partition = self._partitions.get(job.place)
             is_read = job.place[0] in self._read.get(member_id, ())
-            if partition is None or partition.granted_at != job.granted_at or not is_read:
+            if self.granted_at(job.place) != job.granted_at or not is_read:
                 yield job
                 continue
-            self._active[job.place] = partition
+            partition = self._activate(job.place, now_s)
             offsets = range(job.records.first, job.records.first + job.records.count)
             brought.setdefault(job.place, set()).update(offsets)
             for lost in partition.held(member_id, job.records, self._end(job.place), self._until_s(now_s)):
@@ -245,48 +252,52 @@ class Dispatcher:
                 self._seen[topic_id] = state
                 lost += self._follow_topic(topic_id, ownership, now_s)
         if len(self._seen) > len(group.topics):
-            self._seen = {topic_id: self._seen[topic_id] for topic_id in group.topics}
+            for topic_id in self._seen.keys() - group.topics.keys():
+                del self._seen[topic_id]
+                self._backlog.forget(topic_id)
             for place in [place for place in self._partitions if place[0] not in group.topics]:
-                self._partitions.pop(place).close()
-                self._active.pop(place, None)
-                self._backlog.count(place, 0)
+                self._close(place)
         self._follow_subscriptions()
         self._follow_pause(now_s)
         return lost
 
     def appended(self, place: PartitionKey) -> None:
         """Note that a partition may have new records."""
-        if place in self._partitions:
-            self._active[place] = self._partitions[place]
+        self._uncounted[place] = None
 
     def settled(self, settle: entry_pb2.Settle, now_s: float) -> None:
         """Update the delivery state after job acknowledgements or failures were committed."""
         place = settle.topic_id, settle.partition
-        partition = self._partitions.get(place)
-        if partition is not None and partition.granted_at == settle.granted_at:
-            self._active[place] = partition
-            partition.settled(settle, now_s)
+        if self.granted_at(place) == settle.granted_at:
+            self._activate(place, now_s).settled(settle, now_s)
             self.breaker.settled(settle, now_s)
 
     def _follow_topic(self, topic_id: int, ownership: Ownership, now_s: float) -> Iterator[Job]:
         """Sync the queue with a topic's partitions and offsets. Yield the jobs revoked by an offset reset."""
         for number in range(len(ownership)):
             place, offset = (topic_id, number), ownership.offset(number)
-            known = self._partitions.get(place)
-            if offset is None:
-                continue
-            if known is not None and known.granted_at == ownership.granted_at[number]:
-                known.drop_deleted()
-            else:
-                if known is not None:
+            if (known := self._partitions.get(place)) is not None:
+                if known.granted_at == ownership.granted_at[number]:
+                    known.drop_deleted()
+                else:
                     for each, held in known.in_flight.items():
                         yield Job(held.member_id, place, known.granted_at, Range(each, 1, held.attempt))
-                    known.close()
-                    self._active.pop(place, None)
-                    self._backlog.count(place, 0)
-                self._partitions[place] = QueuePartition(ownership, number, self._loads, now_s)
-            if offset < self._end(place):
+                    self._close(place)
+            if number in ownership.settled:  # the delays of its failed jobs begin now
+                self._activate(place, now_s)
+            elif offset is not None and offset < self._end(place):
                 self.appended(place)
+            else:
+                self._backlog.count(place, 0)
+
+    def _activate(self, place: PartitionKey, now_s: float) -> QueuePartition:
+        """Return the state of a partition in which the queue has an offset, and keep it while it matters."""
+        partition = self._active[place] = self._partitions[place] = self.partition(place, now_s)
+        return partition
+
+    def _close(self, place: PartitionKey) -> None:
+        self._partitions.pop(place).close()
+        self._active.pop(place, None)
 
     def _follow_subscriptions(self) -> None:
         """Revoke jobs of topics that a member has unsubscribed from, and activate newly subscribed topics."""
@@ -349,9 +360,13 @@ class Dispatcher:
 
     def take_over(self, place: PartitionKey, records: Range, now_s: float) -> Job:
         """Withhold jobs from all workers for a limited time, while the leader replicates their outcome."""
-        partition = self._active[place] = self._partitions[place]
+        partition = self._activate(place, now_s)
         partition.take(0, records, now_s + _SETTLE_S)
         return Job(0, place, partition.granted_at, records)
+
+    def withdraw(self, place: PartitionKey, end: int, now_s: float) -> list[Run]:
+        """Stop dispatching a partition's expired jobs before `end`. Return the offset ranges to discard."""
+        return self._activate(place, now_s).withdraw(end)
 
     def awaits_reports(self, now_s: float) -> bool:
         """Return whether this new leader still waits for workers to report the jobs that they hold."""
@@ -368,7 +383,7 @@ class Dispatcher:
     @property
     def is_idle(self) -> bool:
         """Whether the queue needs no periodic check, because it has no jobs to deliver and no timers."""
-        if self._active or (self._wants and self._backlog.total):
+        if self._active or self._uncounted or (self._wants and self._backlog.total):
             return False
         settings = self.group.settings
         return not settings.max_age_ms and settings.paused_for_ms in (0, FOR_EVER_MS)
@@ -385,8 +400,31 @@ class Dispatcher:
 
     @property
     def partitions(self) -> dict[PartitionKey, QueuePartition]:
-        """The delivery state of each partition of the queue, by (topic id, partition)."""
+        """The delivery state by (topic id, partition). In all other partitions, every open job is new."""
         return self._partitions
+
+    @property
+    def uncounted(self) -> int:
+        """The number of partitions whose jobs the next dispatch must count, besides the active ones."""
+        return len(self._uncounted)
+
+    def places(self) -> list[PartitionKey]:
+        """Return all partitions of the queue's topics."""
+        topics = self.group.topics
+        return [(topic_id, number) for topic_id in topics for number in range(len(topics[topic_id]))]
+
+    def partition(self, place: PartitionKey, now_s: float) -> QueuePartition:
+        """Return the state of a partition in which the queue has an offset. Changes to it may not be kept."""
+        known = self._partitions.get(place)
+        return known or QueuePartition(self.group.topics[place[0]], place[1], self._loads, now_s)
+
+    def granted_at(self, place: PartitionKey) -> int | None:
+        """Return when the queue's offset in a partition was last set or reset, or None if it has none."""
+        topic_id, number = place
+        ownership = self.group.topics.get(topic_id)
+        if ownership is None or number >= len(ownership) or ownership.offset(number) is None:
+            return None
+        return ownership.granted_at[number]
 
     def is_source(self, place: PartitionKey) -> bool:
         """Return whether workers get jobs from this partition; False if it holds jobs that are not due."""
@@ -405,7 +443,7 @@ class Dispatcher:
         """Take up to `most` ready jobs for a worker, choosing the topic by weighted fair scheduling."""
         with closing(self._backlog.in_turn(self._read.get(member_id, frozenset()))) as places:
             for place in places:
-                partition = self._active[place] = self._partitions[place]
+                partition = self._activate(place, now_s)
                 topic, end = self._topics.with_id(place[0]), self._end(place)
                 assert topic is not None, f"queue {self.group.name} must not read deleted topic {place[0]}"
                 isolated = partition.has_isolated and not any(
@@ -421,6 +459,10 @@ class Dispatcher:
 
     def _count_ready(self, now_s: float) -> None:
         """Recount the ready jobs of recently active partitions, and stop scanning those that went idle."""
+        for place in self._uncounted:
+            if place in self._partitions or self.granted_at(place) is not None:
+                self._activate(place, now_s)
+        self._uncounted.clear()
         for place, partition in list(self._active.items()):
             if self.is_source(place):
                 self._backlog.count(place, partition.ready(self._end(place), now_s))
@@ -429,6 +471,8 @@ class Dispatcher:
                 is_active = self.has_open_records(place)
             if not is_active:
                 del self._active[place]
+                if partition.is_blank:
+                    del self._partitions[place]
 
     def _follow_pause(self, now_s: float) -> None:
         """If the queue's pause setting has changed, compute when the pause ends, counting from now."""

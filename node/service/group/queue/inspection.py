@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from quorumlog.node.base.refusal import Refusal
@@ -14,6 +15,7 @@ from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import Call, Caller, WriteRouter, handles, parse
 from quorumlog.node.service.authorization import sees_topic
+from quorumlog.node.service.group.assignors import PartitionKey
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher
 from quorumlog.node.service.group.queue.manager import QueueManager
 from quorumlog.node.service.group.queue.queue_partition import QueuePartition
@@ -67,16 +69,25 @@ class QueueInspection:
         dispatcher, now_s = found
         ready, delayed = unsubscribed_jobs(group, self._machine.topics)
         in_flight = 0
-        for place, partition in dispatcher.partitions.items():
-            topic = self._machine.topics.with_id(place[0])
-            end = topic.partitions[place[1]].stable_offset if topic is not None else 0
-            if dispatcher.is_source(place):
+        for place, offset, end in self._open_partitions(group):
+            partition = dispatcher.partitions.get(place)
+            if not dispatcher.is_source(place):  # a lane of jobs that were sent with a delay
+                delayed += max(0, end - (offset if partition is None else partition.first_new))
+            elif partition is None:
+                ready += end - offset
+            else:
                 ready += partition.ready(end, now_s)
                 delayed += len(partition.waiting)
-            else:  # a lane of jobs that were sent with a delay
-                delayed += max(0, end - partition.first_new)
-            in_flight += len(partition.in_flight)
+            in_flight += 0 if partition is None else len(partition.in_flight)
         return QueueTotals(ready, delayed, in_flight)
+
+    def _open_partitions(self, group: Group) -> Iterator[tuple[PartitionKey, int, int]]:
+        """Yield each partition with jobs that are not done, with the queue's offset in it and its end."""
+        for topic in filter(None, map(self._machine.topics.with_id, group.topics)):
+            offsets = group.topics[topic.topic_id].offsets  # each plus one
+            for number, (stored, partition) in enumerate(zip(offsets, topic.partitions, strict=True)):
+                if 0 < stored <= (end := partition.stable_offset):
+                    yield (topic.topic_id, number), stored - 1, end
 
     async def _described(
         self, request: service_pb2.InspectQueueRequest, caller: Caller
@@ -98,8 +109,8 @@ class QueueInspection:
             for number in range(len(topic.partitions)) if sees_topic(caller, topic.name) else ():
                 if self._manager.dispatcher(group.group_id) is None:
                     raise Refusal(Reason.NO_LEADER, "the leader changed or the queue was deleted; retry")
-                partition = dispatcher.partitions.get((topic.topic_id, number))
-                if partition is not None:
+                if dispatcher.granted_at((topic.topic_id, number)) is not None:
+                    partition = dispatcher.partition((topic.topic_id, number), now_s)
                     described = _partition_of(dispatcher, topic, number, partition, now_s, most)
                     response.partitions.append(described)
                     await budget.spend(_PARTITION_US + _RECORD_US * len(described.records))

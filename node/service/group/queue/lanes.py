@@ -63,10 +63,10 @@ class Lanes:
                 logger.warning("%s/%d: cannot read delayed jobs: %s", topic.name, lane, error)
 
     def _check_lane(self, dispatcher: Dispatcher, topic: Topic, lane: int) -> None:
-        partition = dispatcher.partitions.get((topic.topic_id, lane))
-        if partition is None:  # the queue has no position there yet
+        granted_at = dispatcher.granted_at((topic.topic_id, lane))
+        if granted_at is None:  # the queue has no position there yet
             return
-        where = AckTarget(dispatcher.group.group_id, (topic.topic_id, lane), partition.granted_at)
+        where = AckTarget(dispatcher.group.group_id, (topic.topic_id, lane), granted_at)
         offset = dispatcher.group.topics[topic.topic_id].offset(lane) or 0
         if where in self._moving or offset >= topic.partitions[lane].next_offset:
             return

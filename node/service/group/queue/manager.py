@@ -197,7 +197,7 @@ class QueueManager:
             for topic_id in dispatcher.topic_ids:
                 self._by_topic.setdefault(topic_id, {})[group_id] = dispatcher
             self.wake(group_id)
-            partition_count = max(partition_count, len(dispatcher.partitions))
+            partition_count = max(partition_count, dispatcher.group.partition_count)
         self._raft_group.tails.has_queues = bool(self._by_topic)
         return _LOOK_US + _PARTITION_US * partition_count
 
@@ -241,7 +241,8 @@ class QueueManager:
         for group_id in [group_id for group_id, at_s in self._due.items() if at_s <= now_s]:
             if group_id in self._stale:
                 await budget.spend(self._follow(group_id, clock()))
-            await budget.spend(_LOOK_US)
+            uncounted = self._dispatchers[group_id].uncounted if group_id in self._dispatchers else 0
+            await budget.spend(_LOOK_US + _PARTITION_US * uncounted)
             dispatcher, now_s = self._current(group_id), clock()
             del self._due[group_id]
             if dispatcher is None:
@@ -381,9 +382,9 @@ class QueueManager:
         before_ms = now_ms - group.settings.max_age_ms
         if not group.settings.max_age_ms or before_ms <= 0 or dispatcher.awaits_reports(now_s):
             return
-        for place, partition in list(dispatcher.partitions.items()):
-            topic = self._machine.topics.with_id(place[0])
-            if topic is None or dispatcher.partitions.get(place) is not partition:
+        for place in dispatcher.places():
+            topic, granted_at = self._machine.topics.with_id(place[0]), dispatcher.granted_at(place)
+            if topic is None or granted_at is None:
                 continue
             # Delayed jobs in lanes are meant to be old.
             if not dispatcher.has_open_records(place) or not dispatcher.is_source(place):
@@ -394,8 +395,12 @@ class QueueManager:
                 )
             except (StorageError, Refusal):  # retried at the next check
                 continue
-            if dispatcher.partitions.get(place) is partition and (runs := partition.withdraw(end)):
-                where = AckTarget(group.group_id, place, partition.granted_at)
+            if self._current(group.group_id) is not dispatcher:
+                return
+            if dispatcher.granted_at(place) != granted_at:  # there was a seek meanwhile
+                continue
+            if runs := dispatcher.withdraw(place, end, now_s):
+                where = AckTarget(group.group_id, place, granted_at)
                 self._spawn(self.ack_batcher.give_up(where, runs, entry_pb2.EXPIRED, "too old"))
 
     # Tasks.

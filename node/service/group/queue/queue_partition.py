@@ -89,6 +89,13 @@ class QueuePartition:
         return max(self.next_offset, self._offset)
 
     @property
+    def is_blank(self) -> bool:
+        """Whether every open job is new, so that a new QueuePartition could replace this one."""
+        if self.in_flight or self._ready or self._waiting or self._suspects or self._settled:
+            return False
+        return self.next_offset <= self._offset
+
+    @property
     def is_full(self) -> bool:
         """Whether the list of failed and out-of-order acknowledged jobs is full, so new jobs must wait."""
         return len(self._settled) >= MAX_SETTLED
