@@ -11,6 +11,7 @@ import logging
 from typing import Final
 
 from quorumlog.node.machine.capacity import tables
+from quorumlog.node.machine.group.history import event_count
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.proto.tasks import spawn
@@ -65,7 +66,7 @@ class CapacityMonitor:
         pace = LoopPace()
         while (group := self._machine.groups.encode_idle()) is not None:
             await pace.spend(
-                _GROUP_US + _EVENT_US * len(group.history) + _PARTITION_US * group.partition_count
+                _GROUP_US + _EVENT_US * event_count(group.history) + _PARTITION_US * group.partition_count
             )
 
     def _log_refusal(self, refused: Refused) -> None:

@@ -10,8 +10,10 @@
     job_acks.py     JobAcks: settle, which acknowledges or fails a queue's jobs
 
     group.py        Group: the members, partitions and events of one group
+    history.py      History: a group's latest events
     ownership.py    Ownership: the owner, assignment and offset of each partition of a topic
     settled.py      Settled: the done and failed records above a queue's offset
+    skipping.py     moves a group's offsets past a trim, with the column operations of masks.py
 
 Nothing here decides assignments or timeouts. The coordinator does (node/service/group), and proposes each
 decision together with the state that it was based on. The machine refuses it if that state has changed.

@@ -7,14 +7,14 @@ from collections.abc import Collection
 from copy import deepcopy
 from dataclasses import dataclass, field
 from operator import attrgetter
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
+from quorumlog.node.machine.group.history import Event, History, events_of, history_of, with_event
 from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.part import Context
 from quorumlog.node.machine.topics import Topic
 from quorumlog.proto import entry_pb2
 
-MAX_EVENTS: Final = 32
 MAX_REASON_BYTES: Final = 200
 
 
@@ -109,22 +109,6 @@ class TopicChange(NamedTuple):
     time_ms: int
 
 
-class Event(NamedTuple):
-    """One change of a group, as `quorumlog group explain` prints it."""
-
-    time_ms: int
-    stamp: int
-    kind: str  # joined, left, assigned, asked back, taken, sought, moved past a gap, ...
-    member_id: int = 0
-    topic_id: int = 0
-    partition: int = 0  # the first affected partition
-    partitions: int = 0  # the number of affected partitions
-    reason: str = ""
-
-
-History: TypeAlias = tuple[tuple[Any, ...], ...]  # events as plain tuples, which the garbage collector skips
-
-
 class FrozenGroup:
     """An immutable copy of a consumer group for snapshots. It is serialized on first use, and cached."""
 
@@ -144,7 +128,8 @@ class FrozenGroup:
             snapshot = entry_pb2.StateSnapshot(groups=[head])
             (state,) = snapshot.groups
             state.topics.extend(topics[topic_id].to_state(topic_id) for topic_id in sorted(topics))
-            for time_ms, stamp, kind, member_id, topic_id, partition, partitions, reason in history:
+            events = events_of(history)
+            for time_ms, stamp, kind, member_id, topic_id, partition, partitions, reason in events:
                 state.events.add(
                     time_ms=time_ms,
                     stamp=stamp,
@@ -221,7 +206,7 @@ class Group:
     @property
     def events(self) -> list[Event]:
         """The group's latest events, oldest first."""
-        return list(map(Event._make, self.history))
+        return list(map(Event._make, events_of(self.history)))
 
     def catch_up(self) -> None:
         """Apply the topic deletions and partition additions that were deferred while the group was idle."""
@@ -311,7 +296,7 @@ class Group:
         shortened = reason.encode()[:MAX_REASON_BYTES].decode(errors="ignore")
         place = {name: int(value) for name, value in details.items()}
         event = Event(context.time_ms, context.stamp, kind, member_id, reason=shortened, **place)
-        self.history = (*self.history[1 - MAX_EVENTS :], tuple(event))
+        self.history = with_event(self.history, event)
 
     def remove(self, member_ids: Collection[int], context: Context) -> None:
         """Remove members. Each of their partitions goes to the member that waits for it, if any."""
@@ -376,5 +361,5 @@ class Group:
         made.is_incremental = state.is_incremental
         made.members = {each.member_id: Member.of(each) for each in state.members}
         made.topics = {each.topic_id: Ownership.of(each) for each in state.topics}
-        made.history = tuple(map(attrgetter(*Event._fields), state.events))
+        made.history = history_of(map(attrgetter(*Event._fields), state.events))
         return made

@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from quorumlog.node.machine.feature_level import FeatureLevel
 from quorumlog.node.machine.group.group import FrozenGroup, Group, PatchedGroup, TopicChange
+from quorumlog.node.machine.group.history import events_of, history_of
 from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.group.pending import PendingOffsets
 from quorumlog.node.machine.group.skipping import Starts, skip_deleted
@@ -230,7 +231,7 @@ class Groups(Part):
             self._active.discard(group.group_id)
             self._unencoded[group.group_id] = group
             if len(self._by_id) > LEVEL_3_GROUPS:
-                group.history = group.history[-IDLE_EVENTS:]
+                group.history = history_of(events_of(group.history)[-IDLE_EVENTS:])
         else:
             self._active.add(group.group_id)
         self._changed[group.group_id] = moves or self._changed.get(group.group_id, False)
@@ -373,8 +374,11 @@ class Groups(Part):
     def _skip_deleted(self, group: Group, topics: Iterable[Starts], context: Context) -> None:
         if group.is_kafka:  # `auto.offset.reset` decides
             return
+        epoch = group.epoch
         if skip_deleted(group, topics, context, notes_gaps=self._level.has(Feature.UNREAD_GAPS)):
-            self.change(group, recounts=group.kind == entry_pb2.GROUP_QUEUE)  # it may lose acknowledgements
+            is_queue = group.kind == entry_pb2.GROUP_QUEUE  # it may lose jobs and acknowledgements
+            is_stopped = group.epoch != epoch
+            self.change(group, moves=is_queue or is_stopped, recounts=is_queue)
 
     def add_partitions(self, topic: Topic, context: Context) -> None:
         """Add a topic's new partitions to each group that reads it, starting at their first record."""

@@ -8,8 +8,9 @@ from itertools import groupby, repeat
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from quorumlog.node.machine.group.classic import is_open_to_kafka
-from quorumlog.node.machine.group.group import MAX_EVENTS, Group, Member
+from quorumlog.node.machine.group.group import Group, Member
 from quorumlog.node.machine.group.groups import FAIR_METADATA_BYTES, MAX_ALL_METADATA, Groups
+from quorumlog.node.machine.group.history import MAX_EVENTS
 from quorumlog.node.machine.group.incremental import has_owned_since
 from quorumlog.node.machine.group.memberships import unknown_member
 from quorumlog.node.machine.group.pending import PendingOffset, PendingOffsets

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from array import array
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator
 from typing import Final
 
 from quorumlog.node.machine.group.settled import Settled
@@ -97,20 +97,6 @@ class Ownership:
         """Remember that the records from `first` on are skipped, until the next commit or reset."""
         self.gap_starts.extend([0] * (partition + 1 - len(self.gap_starts)))
         self.gap_starts[partition] = self.gap_starts[partition] or first + 1
-
-    def note_gaps(self, partitions: Sequence[int]) -> None:
-        """Do what `note_gap` does, with the committed offset of each partition. The list must ascend."""
-        gap_starts, offsets = self.gap_starts, self.offsets
-        gap_starts.extend([0] * (partitions[-1] + 1 - len(gap_starts)))
-        for partition in partitions:
-            if not gap_starts[partition]:
-                gap_starts[partition] = offsets[partition]
-
-    def stop(self, partitions: Iterable[int], stamp: int) -> None:
-        """Revoke these partitions, and keep them unassigned at their committed offsets until a seek."""
-        for partition in partitions:
-            self.stopped_at.setdefault(partition, self.offsets[partition] - 1)
-            self.grant(partition, 0, stamp)
 
     def assignment_epoch(self, partition: int) -> int:
         """Return the member epoch in which a Kafka consumer was last sent the partition; 0 if unknown."""

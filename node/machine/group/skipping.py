@@ -1,15 +1,17 @@
 """Advances a group's committed offsets past the records that a trim has deleted.
 
-One trim may move 100,000 offsets within one step of the event loop. So the work for an offset is a few list
-operations, and only the events that fit into the group's history are made.
+One trim may move a million offsets within one step of the event loop. So it changes whole columns at once.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, NamedTuple
+from array import array
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
-from quorumlog.node.machine.group.group import MAX_EVENTS, Group
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.history import MAX_EVENTS, with_trim
+from quorumlog.node.machine.group.masks import Mask, Masks, assign, chosen, packed
 from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.part import Context
 from quorumlog.node.machine.topics import Topic
@@ -21,10 +23,13 @@ class Starts(NamedTuple):
 
     topic_id: int
     stored: Sequence[int]
+    packed: int  # the same as one integer
+    masks: Masks
 
     @classmethod
     def of(cls, topic: Topic) -> Starts:
-        return cls(topic.topic_id, [each.start_offset + 1 for each in topic.partitions])
+        stored = [each.start_offset + 1 for each in topic.partitions]
+        return cls(topic.topic_id, stored, packed(array("Q", stored)), Masks(len(stored)))
 
 
 def skip_deleted(group: Group, topics: Iterable[Starts], context: Context, *, notes_gaps: bool) -> bool:
@@ -35,41 +40,47 @@ def skip_deleted(group: Group, topics: Iterable[Starts], context: Context, *, no
     """
     is_ordered = group.kind == entry_pb2.GROUP_ORDERED
     stops = is_ordered and group.settings.on_gap == entry_pb2.GAP_STOP
-    events: list[tuple[Any, ...]] = []
+    kind, has_moved = "stopped" if stops else "skipped", False
     for starts in topics:
-        ownership = group.topics[starts.topic_id]
-        pairs = enumerate(zip(ownership.offsets, starts.stored, strict=True))
-        behind = [number for number, (stored, start) in pairs if 0 < stored < start]
+        ownership, masks = group.topics[starts.topic_id], starts.masks
+        offsets = packed(ownership.offsets)
+        behind = masks.nonzero(offsets, among=masks.below(offsets, starts.packed))
         if not behind:
             continue
-        events += _events(ownership, starts, behind[-MAX_EVENTS:], "stopped" if stops else "skipped", context)
+        numbers, has_moved = chosen(behind), True
+        last = numbers[-MAX_EVENTS:]
+        records = _deleted_records(ownership, starts.stored, last)
+        group.history = with_trim(group.history, context, kind, starts.topic_id, last, records)
         if stops:
-            ownership.stop(behind, context.stamp)
-            group.bump_epoch(context, len(behind))
-        if is_ordered and notes_gaps:
-            ownership.note_gaps(behind)
-        _advance(ownership, starts.stored, behind)
-    if events:
-        group.history = (*group.history, *events)[-MAX_EVENTS:]
-    return bool(events)
+            _stop(ownership, behind, numbers, masks.filled(context.stamp))
+            group.bump_epoch(context, len(numbers))
+        if is_ordered and notes_gaps:  # an earlier gap that no commit has passed keeps its start
+            assign(ownership.gap_starts, masks.zero(packed(ownership.gap_starts), among=behind), offsets)
+        assign(ownership.offsets, behind, starts.packed)
+        if ownership.settled:
+            _pass_completed_jobs(ownership, numbers)
+    return has_moved
 
 
-def _events(
-    ownership: Ownership, starts: Starts, numbers: Iterable[int], kind: str, context: Context
-) -> Iterator[tuple[Any, ...]]:
-    """Yield the fields of an Event for each partition, whose offset must not have moved yet."""
-    topic_id, stored_starts = starts
-    time_ms, stamp, offsets, settled = context.time_ms, context.stamp, ownership.offsets, ownership.settled
-    for number in numbers:
-        gone = stored_starts[number] - offsets[number]
-        if number in settled:
-            gone -= settled[number].count_below(stored_starts[number] - 1)
-        yield time_ms, stamp, kind, 0, topic_id, number, 1, f"{gone} records are gone"
-
-
-def _advance(ownership: Ownership, stored_starts: Sequence[int], numbers: Sequence[int]) -> None:
+def _deleted_records(ownership: Ownership, stored_starts: Sequence[int], numbers: Sequence[int]) -> list[int]:
+    """Count the unread records that each partition has lost. Its offset must not have moved yet."""
     offsets, settled = ownership.offsets, ownership.settled
-    for number in numbers:
-        offsets[number] = stored_starts[number]
-    for number in settled.keys() & numbers if settled else ():  # a queue also passes its completed jobs
-        offsets[number] = settled[number].lift(stored_starts[number] - 1) + 1
+    counts = [stored_starts[number] - offsets[number] for number in numbers]
+    for number in settled.keys() & numbers if settled else ():  # a queue's completed jobs are not lost
+        counts[numbers.index(number)] -= settled[number].count_below(stored_starts[number] - 1)
+    return counts
+
+
+def _stop(ownership: Ownership, mask: Mask, numbers: Iterable[int], stamps: int) -> None:
+    """Revoke these partitions, and keep them unassigned at their committed offsets until a seek."""
+    offsets, stopped_at = ownership.offsets, ownership.stopped_at
+    stopped_at |= {number: offsets[number] - 1 for number in numbers if number not in stopped_at}
+    assign(ownership.owners, mask, 0)
+    assign(ownership.pending, mask, 0)
+    assign(ownership.granted_at, mask, stamps)
+
+
+def _pass_completed_jobs(ownership: Ownership, numbers: Iterable[int]) -> None:
+    offsets, settled = ownership.offsets, ownership.settled
+    for number in settled.keys() & numbers:
+        offsets[number] = settled[number].lift(offsets[number] - 1) + 1

@@ -142,6 +142,17 @@ async def test_a_trim_makes_no_call_for_each_offset_or_for_groups_of_other_topic
     assert [each.topics[wide.topic_id].offset(0) for each in readers] == [1] * 5
     assert [event.partition for event in readers[0].events] == [*range(968, 1_000)]
     assert work.total < 500
+    assert [each.history[-1][0] for each in readers] == [32] * 5, "a trim's events are one item"
+
+
+@pytest.mark.parametrize("level", [7])
+def test_a_trim_wakes_the_coordinator_only_for_the_groups_that_it_stops(node):
+    skipping, stopping = idle_groups(node, 1, 2)
+    settings = pb.GroupSettings(on_gap=pb.GAP_STOP)
+    node.one(one(configure_group=pb.ConfigureGroup(group_id=stopping.group_id, settings=settings)))
+    node.machine.groups.take_changed()
+    node.one(one(move_starts=pb.MoveStarts(topics=[pb.TopicStart(topic_id=1, start_offsets=[1])])))
+    assert node.machine.groups.take_changed() == {skipping.group_id: False, stopping.group_id: True}
 
 
 def random_command(rng, machine):
