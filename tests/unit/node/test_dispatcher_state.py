@@ -76,6 +76,13 @@ class Queue:
         outcome = {"failed": failed} if fails else {"first": first, "runs": [count]}
         self.settle(job.place[1], job.granted_at, **outcome)
 
+    def check_counts(self):
+        """The number of ready jobs is that of the jobs that are listed as ready, and not as delayed."""
+        for number, partition in enumerate(self.topic.partitions):
+            state, end = self.tested.partition((1, number), self.now_s), partition.next_offset
+            count = state.count_ready(end, self.now_s)
+            assert count == len(set(state.first_ready(end, end + 1)) - state.waiting.keys())
+
     def dispatch(self, wanted=4):
         for member in self.members:
             self.alike(lambda each, member=member: each.want(member, wanted))
@@ -174,6 +181,7 @@ def test_discarding_state_changes_no_delivery(queue, seed):
             queue.finish(job, fails=True)
         before = set(queue.tested.partitions)
         queue.dispatch(rng.choice([0, 4]))
+        queue.check_counts()
         seen["discarded"] += len(before - queue.tested.partitions.keys())
     assert len(seen) == 6
     assert seen["discarded"] > 20

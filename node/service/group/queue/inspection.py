@@ -76,7 +76,7 @@ class QueueInspection:
             elif partition is None:
                 ready += end - offset
             else:
-                ready += partition.ready(end, now_s)
+                ready += partition.count_ready(end, now_s)
                 delayed += len(partition.waiting)
             in_flight += 0 if partition is None else len(partition.in_flight)
         return QueueTotals(ready, delayed, in_flight)
@@ -120,11 +120,12 @@ class QueueInspection:
 def _partition_of(
     dispatcher: Dispatcher, topic: Topic, number: int, partition: QueuePartition, now_s: float, most: int
 ) -> service_pb2.QueuePartition:
+    ready = partition.count_ready(topic.partitions[number].stable_offset, now_s)  # first: retries become due
     waiting, members = partition.waiting, dispatcher.group.members
     described = pb.QueuePartition(
         topic=topic.name,
         partition=number,
-        ready=partition.ready(topic.partitions[number].stable_offset, now_s),
+        ready=ready,
         delayed=len(waiting),
         in_hand=len(partition.in_flight),
     )

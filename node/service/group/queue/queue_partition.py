@@ -139,9 +139,17 @@ class QueuePartition:
                 heapq.heappush(self._ready, offset)
         return len(self._ready) + (0 if self.is_full else max(0, end - self.first_new))
 
+    def count_ready(self, end: int, now_s: float) -> int:
+        """Count the jobs that can be dispatched. Unlike ready(), it is exact, and takes longer."""
+        self.ready(end, now_s)
+        if self.is_full:
+            return sum(map(self._is_open, set(self._ready).difference(self.in_flight)))
+        busy = sum(map(self._is_open, self.in_flight.keys() | self._due.keys()))
+        return max(0, end - self._offset - self._settled.done_count - busy)
+
     def first_ready(self, end: int, most: int) -> list[int]:
         """Return the first `most` offsets before `end` whose jobs are ready for delivery."""
-        found = {offset for offset in self._ready if self._is_open(offset)}
+        found = {offset for offset in self._ready if self._is_open(offset) and offset not in self.in_flight}
         offset = self._settled.done_until(self.first_new)
         while offset < end and len(found) < most:
             if offset not in self.in_flight and offset not in self._due:
