@@ -68,10 +68,12 @@ class Cursor:
     strict: bool = False  # raise if a tombstone may have been missed
     began: Token | None = None  # of its first response, if that was for the partition's first record
     last_delivered: int | None = None  # see order.py
+    gap: range = field(init=False)  # offsets that are known to have no records: see watch_gap()
     topic_partition: TopicPartition = field(init=False)
 
     def __post_init__(self) -> None:
         self.fetched = self.position
+        self.gap = range(self.position, self.position)
         self.topic_partition = tuple.__new__(TopicPartition, (self.topic, self.partition))
 
     def _check(self) -> None:
@@ -103,8 +105,12 @@ class Cursor:
         moved = Cursor(self.topic, self.partition, next_offset, self.end, may_begin_later=may_begin_later)
         moved.token, moved.high_watermark = self.token, self.high_watermark
         moved.topic_id, moved.on_gap, moved.fence = self.topic_id, self.on_gap, self.fence
-        moved.strict = self.strict
+        moved.strict, moved.gap = self.strict, self.gap
         return moved
+
+    def watch_gap(self, offset: int) -> None:
+        """Let `gap` begin at `offset`. It grows while the position moves on from there without a record."""
+        self.gap = range(offset, offset)
 
     def arrived(self, response: service_pb2.FetchResponse) -> bool:
         """Verify a fetch response, and advance the next offset to fetch past it. Always returns True.
@@ -161,6 +167,7 @@ class Cursor:
         if self.on_gap is None and (is_lost or not self.may_begin_later):
             return False
         first = self.fetched
+        self._note_gap(earliest)
         self.position = self.fetched = earliest  # the next batch may begin before it
         if self.on_gap is not None:
             self.on_gap(self.topic_partition, first, earliest)
@@ -190,6 +197,8 @@ class Cursor:
 
     def _unpacked_together(self, base_offset: int, records: Decoded) -> RecordBatch | DecodedBatch:
         next_offset = base_offset + len(records.values)
+        if base_offset > self.position:
+            self._note_gap(base_offset)
         batch: RecordBatch | DecodedBatch
         if self.position <= base_offset and (self.end is None or next_offset <= self.end):
             batch = tuple.__new__(DecodedBatch, (self.topic_partition, base_offset, records, self.fence))
@@ -197,6 +206,11 @@ class Cursor:
             batch = self._trimmed(base_offset, records.append_times_ms[-1], records.as_columns())
         self._pass(next_offset)
         return batch
+
+    def _note_gap(self, offset: int) -> None:
+        """Note that there is no record to deliver from the position up to `offset`."""
+        if self.gap.stop == self.position < offset:
+            self.gap = range(self.gap.start, offset if self.end is None else min(offset, self.end))
 
     def _pass(self, offset: int) -> None:
         """Note that everything before `offset` is decoded.
@@ -211,15 +225,23 @@ class Cursor:
 
     def _unpacked(self, fetched: service_pb2.FetchedBatch | int) -> RecordBatch | None:
         if isinstance(fetched, int):  # the end of the response
+            self._note_gap(fetched)
             self._pass(fetched)
             return None
+        next_offset = fetched.base_offset + fetched.header.span
         try:
             columns = decode_checked_batch(fetched.header, fetched.body)  # checked when it arrived
-            return self._trimmed(fetched.base_offset, fetched.append_time_ms, columns)
+            batch = self._trimmed(fetched.base_offset, fetched.append_time_ms, columns)
         except BatchError as error:
             raise unreadable(self.topic, self.partition, fetched, error) from error
+        else:
+            if self.gap.stop == self.position:
+                self._note_gap(
+                    batch.base_offset + columns.offset_deltas[batch.first] if batch else next_offset
+                )
+            return batch
         finally:  # also skip offsets that compaction has removed
-            self._pass(fetched.base_offset + fetched.header.span)
+            self._pass(next_offset)
 
     def _trimmed(self, base_offset: int, append_time_ms: int, columns: BatchColumns) -> RecordBatch:
         deltas = columns.offset_deltas  # rising

@@ -10,7 +10,7 @@ import time
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import QuorumlogError
@@ -38,6 +38,7 @@ _ASSIGNING_S: Final = 3.0  # a leader gathers members for up to two seconds befo
 _SOUGHT: Final = re.compile(f"{SOUGHT}([0-9]+)")
 
 _Assignment = service_pb2.GroupOffset
+_Key: TypeAlias = tuple[int, int, int]  # of an assignment: the topic's id, the partition and the fence
 _Value = TypeVar("_Value")
 
 
@@ -75,7 +76,8 @@ class MemberPartitions:
         # By transactions: place -> assignment, offset.
         self._landed: dict[tuple[int, int], tuple[int, int]] = {}
         self._returning: dict[TopicPartition, _Assignment] = {}  # being released
-        self._abandoned: set[TopicPartition] = set()  # lost, with records that the user did not commit
+        # Lost assignments with records that the user did not commit, and the offsets that would cover those.
+        self._abandoned: dict[_Key, tuple[TopicPartition, range]] = {}
         self._outcome: Callable[[], Awaitable[bool]] | None = None  # of a transaction: see failed()
         self._calling = asyncio.Lock()  # one callback at a time
         self._committing = asyncio.Lock()  # an older commit that is tried again must not undo a newer one
@@ -286,8 +288,19 @@ class MemberPartitions:
 
     def _abandon(self, partitions: Iterable[TopicPartition]) -> None:
         """With manual commits, note which of these lost partitions had delivered but uncommitted records."""
-        if self.options.commit == "manual":
-            self._abandoned |= self._news(self.positions_in(partitions)).keys()
+        if self.options.commit != "manual":
+            return
+        for partition, position in self.positions_in(partitions).items():
+            covering = self._reading.equivalents(partition, position)
+            if self._committed[partition] not in covering:
+                self._abandoned[_key(self._assignments[partition])] = partition, covering
+
+    def _cover(self, offsets: Mapping[_Key, int]) -> None:
+        """Forget the lost partitions whose records were committed by a commit that was already in flight."""
+        for key in self._abandoned.keys() & offsets.keys():
+            partition, covering = self._abandoned[key]
+            if offsets[key] in covering and not self._is_read(partition):  # else they may be redelivered
+                del self._abandoned[key]
 
     async def _call(self, callback: OnPartitions | None, partitions: Iterable[TopicPartition]) -> None:
         """Run a rebalance callback, if one is set, and log any exception from it."""
@@ -314,6 +327,7 @@ class MemberPartitions:
             offsets = self._reading.positions(self._read)
         # A retry names the same assignments, so that it cannot undo a reset of the group's offsets.
         assignments = {partition: self._assignment(partition) for partition in offsets}
+        self._reading.watch_gaps(offsets)
         deadline_s = time.monotonic() + self._connection.options.request_timeout_ms / 1000
         retry = Retry(deadline_s, self._connection.random)
         with self._settling(offsets):
@@ -345,6 +359,8 @@ class MemberPartitions:
         )
         kept = {partition: offsets[partition] for partition in _kept(assignments, self._assignments)}
         self._committed |= kept
+        if self._abandoned:
+            self._cover({_key(assignment): offsets[each] for each, assignment in assignments.items()})
         if is_explicit:
             self._reading.confirm(kept)
         for partition, assignment in assignments.items():
@@ -429,7 +445,8 @@ class MemberPartitions:
 
     def _check_abandoned(self) -> None:
         """Raise GroupFenced, once, if a partition was lost before its delivered records were committed."""
-        abandoned, self._abandoned = sorted(self._abandoned), set()
+        abandoned = sorted({partition for partition, _ in self._abandoned.values()})
+        self._abandoned.clear()
         if abandoned:
             names = ", ".join(f"{each.topic}/{each.partition}" for each in abandoned[:5])
             problem = f"this consumer lost {names} before committing; the records will be redelivered"
@@ -500,6 +517,7 @@ class MemberPartitions:
             self._check_advance(sum(offsets[each] - self._committed[each] for each in news), input_count)
         if not news:
             return None
+        self._reading.watch_gaps({each: offsets[each] for each in news})
         return pb.GroupCommit(
             group_id=self._stream.group_id,
             member_id=self._stream.member_id,
@@ -524,6 +542,7 @@ class MemberPartitions:
         """Record the offsets that a transaction has committed."""
         self._outcome = None
         found = {} if commit is None else {_key(offset): offset.offset for offset in commit.offsets}
+        self._cover(found)
         self._landed |= {(topic, number): (at, offset) for (topic, number, at), offset in found.items()}
         for partition, assignment in self._assignments.items():
             offset = found.get(_key(assignment))
@@ -598,7 +617,7 @@ def _kept(
     ]
 
 
-def _key(assignment: _Assignment) -> tuple[int, int, int]:
+def _key(assignment: _Assignment) -> _Key:
     return assignment.topic_id, assignment.partition, assignment.granted_at
 
 

@@ -119,13 +119,30 @@ class GroupReading:
 
     def fetched(self, partition: TopicPartition) -> int:
         """Return the offset after the last fetched record."""
-        cursor = self._core.cursors[partition]
-        assert isinstance(cursor, Cursor), "a group consumer cannot read in reverse"
-        return cursor.fetched
+        return self._cursor(partition).fetched
 
     def taken(self, partition: TopicPartition) -> int:
         """Return the offset after the last record that is delivered or ready for the user's thread."""
         return self._core.taken(partition)
+
+    def watch_gaps(self, offsets: Mapping[TopicPartition, int]) -> None:
+        """Note for equivalents() that these offsets are about to be committed."""
+        for partition, offset in offsets.items():
+            if partition in self._core.cursors:
+                self._cursor(partition).watch_gap(offset)
+
+    def equivalents(self, partition: TopicPartition, position: int) -> range:
+        """Return the offsets whose commit would mean the same as that of a partition's `position`.
+
+        A position also moves without a delivery, such as past redacted records and transaction markers.
+        """
+        gap = self._cursor(partition).gap
+        return range(gap.start if gap.start <= position <= gap.stop else position, position + 1)
+
+    def _cursor(self, partition: TopicPartition) -> Cursor:
+        cursor = self._core.cursors[partition]
+        assert isinstance(cursor, Cursor), "a group consumer cannot read in reverse"
+        return cursor
 
 
 def _first_offsets(
