@@ -241,7 +241,8 @@ def test_the_offset_that_was_sent_last_wins(wire, producer):
 
 def test_offsets_of_a_member_are_checked_against_its_generation(wire, producer):
     protocols = [{"name": "range", "metadata": b""}]
-    joining = {"group_id": "g", "session_timeout": 30_000, "rebalance_timeout": 100, "protocols": protocols}
+    timeouts = {"session_timeout": 30_000, "rebalance_timeout": 30_000}
+    joining = {"group_id": "g", "protocols": protocols} | timeouts
     joined = wire.call("JoinGroup", 5, protocol_type="consumer", group_instance_id="one", **joining)
     member = {"member_id": joined.member_id, "generation_id": joined.generation_id}
     producer.add_group("g")
