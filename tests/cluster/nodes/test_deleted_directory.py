@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Callable
 from pathlib import Path
 
@@ -11,12 +10,9 @@ import pytest
 
 from quorumlog.raft.base.errors import EXIT_DIRECTORY_GONE
 from tests.support.cluster.disks import TOPIC, replace_disk
+from tests.support.deleting import delete_in_use
 from tests.support.load import Load, check_replica
 from tests.support.nodes import NodeCluster, StartCluster
-
-
-def delete(path: Path) -> None:
-    shutil.rmtree(path)
 
 
 def move(path: Path) -> None:
@@ -35,7 +31,7 @@ def until_it_ends(cluster: NodeCluster, node_id: str) -> int:
     return node.wait_for_exit()
 
 
-@pytest.mark.parametrize("deed", [delete, move])
+@pytest.mark.parametrize("deed", [delete_in_use, move])
 def test_a_cluster_of_one_stops(start_cluster: StartCluster, deed: Callable[[Path], None]) -> None:
     cluster = start_cluster(1)
     (node,) = cluster
@@ -55,7 +51,7 @@ def test_a_cluster_of_one_stops(start_cluster: StartCluster, deed: Callable[[Pat
 def test_a_node_that_has_nothing_to_do_stops_as_well(start_cluster: StartCluster) -> None:
     cluster = start_cluster(1)
     (node,) = cluster
-    delete(node.data)
+    delete_in_use(node.data)
     assert node.wait_for_exit() == EXIT_DIRECTORY_GONE
 
 
@@ -65,7 +61,7 @@ def test_the_others_go_on_and_it_comes_back_as_a_new_member(start_cluster: Start
     with Load("load", cluster.bootstrap_servers, TOPIC) as load:
         load.wait_for_more()
         gone = cluster.wait_for_leader()
-        delete(cluster[gone].data)
+        delete_in_use(cluster[gone].data)
         assert cluster[gone].wait_for_exit() == EXIT_DIRECTORY_GONE
         load.wait_for_more()
         cluster[gone].start()  # it made the directory again, empty

@@ -6,7 +6,6 @@ import asyncio
 import errno
 import logging
 import os
-import shutil
 import threading
 from pathlib import Path
 
@@ -18,6 +17,7 @@ from quorumlog.raft.base.errors import Stopping
 from quorumlog.storage.disk.files import OsFiles
 from quorumlog.storage.disk.platform import PLATFORM
 from quorumlog.storage.log import Log, LogIdentity
+from tests.support.deleting import delete_in_use
 from tests.support.embedded.logs import Open, values
 
 
@@ -179,7 +179,7 @@ async def test_a_log_whose_directory_is_deleted_says_so(open_log: Open, path: Pa
     if is_moved:
         os.rename(path, path.with_name("moved"))
     else:
-        shutil.rmtree(path)
+        delete_in_use(path)
     with pytest.raises(LogFailed, match=r"deleted"):
         await producer.send("orders", b"kept nowhere")
     with pytest.raises(LogFailed, match=r"deleted"):
