@@ -86,6 +86,9 @@ _DEPENDENCIES: Final = (
     "unit/command/test_top.py unit/client/test_forking.py "
     "cluster/kafka/test_transactions.py::test_admin_clients_see_open_and_ended_transactions"
 )
+# A chaos round has ten busy processes, and deadlines for recovery. It runs alone: beside other clusters,
+# its client proxy gets too little CPU to keep up.
+_CHAOS_ROUNDS: Final = "cluster/chaos/test_chaos.py"
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,10 +124,12 @@ def _pytest(
     by: str = "loadfile",
     venv: str = ".venv",
     variables: tuple[tuple[str, str], ...] = (),
+    without: str = "",
 ) -> Step:
     program = (
         *(f"{venv}/bin/python", "-m", "pytest", "--quiet", f"--numprocesses={workers}", f"--dist={by}"),
         *(f"--tier={tier}" for tier in tiers.split()),
+        *(f"--ignore=tests/{path}" for path in without.split()),
         *(f"tests/{folder}" for folder in dict.fromkeys(folders.split())),
     )
     return Step(name, program, ("venv", *needs), "arguments", variables)
@@ -141,7 +146,13 @@ def _smoke(name: str, need: str, venv: str) -> Step:
 
 def _cluster(name: str, tier: str) -> Step:
     needs = *_COMPILER, *_DOCKER, *_GO, "protobuf-compiler", "grpcurl", "history", "kcat", "seaweedfs", "uv"
-    return _pytest(name, "cluster", tier, *needs, "curl", "haproxy", "nginx", workers="4")
+    return _pytest(
+        name, "cluster", tier, *needs, "curl", "haproxy", "nginx", workers="4", without=_CHAOS_ROUNDS
+    )
+
+
+def _chaos(name: str, tier: str) -> Step:
+    return _pytest(name, _CHAOS_ROUNDS, tier, *_COMPILER, *_DOCKER, workers="0", by="no")
 
 
 def _suite(suite: str, tiers: str, suffix: str = "") -> Step:
@@ -167,6 +178,7 @@ def _always() -> Iterator[Step]:
     # The longest tests are in explore. At the end, they would leave a core idle.
     yield _pytest("unit", "explore unit", "slow", *_COMPILER, workers="3", by="worksteal")
     yield _cluster("cluster", "slow")
+    yield _chaos("chaos", "slow")
     suites = " ".join(f"system/{suite}" for suite in _IN_GATE)
     yield _pytest("system", suites, "quick", *_QUICK_CASES, workers="3", by="worksteal")
 
@@ -198,6 +210,7 @@ def all_steps() -> list[Step]:
         _pytest("unit-rest", "unit", "rest", *_COMPILER, by="worksteal"),
         _pytest("explore-rest", "explore", "rest", by="worksteal"),
         _cluster("cluster-rest", "rest"),
+        _chaos("chaos-rest", "rest"),
         _pytest("plain-posix", _PLATFORM, "quick slow", "seaweedfs", by="worksteal", variables=plain),
         *(_python(f"python{version}", version, _RUNTIME, "quick slow", "seaweedfs") for version in PYTHONS),
         *(_suite(suite, "rest", "-rest") for suite in _IN_GATE),
