@@ -13,6 +13,7 @@ RELEASES = {
     "41356244c5c534a63de1e6bcff472f3236152b87": 6,
     "6f31a0f2a66abc11aa8432caf453802c3e3ccd2e": 7,
     "315d81759e414e8f788ac3e346dd70ef21adbba0": 7,
+    "10ee33c7f762cc545738f18261ddbd3c142e4e49": 7,
 }
 
 COMMITS = [commit[:7] for commit in RELEASES]  # short, for the names of tests
