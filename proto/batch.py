@@ -26,7 +26,7 @@ from google.protobuf.message import DecodeError
 
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.checksum import Buffer, crc32c
-from quorumlog.proto.codec import BadBody, compress, decompress
+from quorumlog.proto.codec import BadBody, check_lz4_frame, compress, decompress
 from quorumlog.proto.kafka import records as kafka
 from quorumlog.proto.kafka.compression import has_all_codecs
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, RECORD_BYTES_MAX
@@ -402,6 +402,16 @@ def check_batch_header(
     if header.offset_deltas:
         raise BadBatch("offset_deltas: must be empty in a produced batch")
     _check_body(header, body)
+    check_frame(header.codec, body)
+
+
+def check_frame(codec: int, body: Buffer) -> None:
+    """Raise BadBatch for an lz4 frame that would slow down or stop its readers, without decompressing it."""
+    if codec == batch_pb2.CODEC_LZ4:
+        try:
+            check_lz4_frame(bytes(body))
+        except BadBody as error:
+            raise BadBatch(f"body: {error}") from error
 
 
 def check_batch(header: batch_pb2.BatchHeader, body: Buffer) -> None:

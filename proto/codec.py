@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from functools import cache
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.extras import require
@@ -17,8 +17,19 @@ _LZ4_HAS_DICTIONARY_ID: Final = 0x01
 _LZ4_HAS_CONTENT_CHECKSUM: Final = 0x04
 _LZ4_HAS_CONTENT_SIZE: Final = 0x08
 _LZ4_HAS_BLOCK_CHECKSUMS: Final = 0x10
+_LZ4_HAS_INDEPENDENT_BLOCKS: Final = 0x20
 _LZ4_BLOCK_SIZE_BITS: Final = 0x7FFF_FFFF  # the highest bit marks a block that is not compressed
 _LZ4_RATIO_MAX: Final = 255  # a byte of a block makes a match at most so much longer
+_LZ4_EMPTY_BLOCKS: Final = 0x8000_0000, 1  # no bytes, and one token without literals
+# What Kafka's Java client writes, by the largest size of a block: independent blocks, and no optional field.
+_LZ4_PLAIN_HEADERS: Final = {
+    each[1]: _LZ4_MAGIC + each for each in map(bytes.fromhex, ("604082", "6050fb", "606051", "607073"))
+}
+
+# Python takes a step for each block of a frame, so their number has a limit.
+_BLOCKS_MAX: Final = 4_096  # twice what snappy's blocks of 32 KiB need for the largest batch
+_BLOCKS_OF_ANY_SIZE: Final = 16
+_BLOCK_BYTES_MIN: Final = 256  # on average; no full block of lz4 or snappy compresses to less
 
 # A context keeps buffers for the largest body that it has seen, so a larger one gets a temporary context.
 _ZSTD_REUSE_BYTES_MAX: Final = 64 * 1024
@@ -26,6 +37,10 @@ _ZSTD_REUSE_BYTES_MAX: Final = 64 * 1024
 
 class BadBody(ValueError):
     """The bytes are invalid for the codec, or would decompress to more than the size limit."""
+
+
+class _TooManyBlocks(BadBody):
+    """The frame may be valid, but its blocks are too small."""
 
 
 class _ZstdContexts(threading.local):
@@ -59,17 +74,62 @@ def decompress(codec: int, body: bytes, limit: int) -> bytes:
     return _decompress_lz4(body, limit) if codec == batch_pb2.CODEC_LZ4 else _decompress_zstd(body, limit)
 
 
+def check_block_count(count: int, frame_bytes: int) -> None:
+    """Raise BadBody if a frame of this size may not be produced with so many blocks."""
+    if count > (most := min(_BLOCKS_OF_ANY_SIZE + frame_bytes // _BLOCK_BYTES_MIN, _BLOCKS_MAX)):
+        raise _TooManyBlocks(
+            f"expected at most {most} blocks in a frame of {frame_bytes} bytes; "
+            "compress the whole batch without flushing the compressor"
+        )
+
+
+def check_lz4_frame(frame: bytes, *, allows_linked_blocks: bool = True) -> None:
+    """Raise BadBody unless every usual reader accepts the layout of a produced frame.
+
+    This decompresses nothing. `decompress` is more lenient, because stored frames must stay readable.
+    """
+    blocks = _lz4_blocks(frame)
+    if frame[4] & _LZ4_HAS_DICTIONARY_ID:
+        raise BadBody("consumers cannot read an lz4 frame with a dictionary id; compress without one")
+    if blocks.has_empty:
+        raise BadBody("consumers cannot read an empty lz4 block; leave it out")
+    if not (allows_linked_blocks or frame[4] & _LZ4_HAS_INDEPENDENT_BLOCKS):
+        raise BadBody("Java consumers cannot read linked lz4 blocks; write independent blocks")
+
+
+def has_lz4_block_checksums(data: bytes, start: int) -> bool:
+    """Return whether the frame that begins at `start` has a checksum after each block."""
+    return len(data) > start + 4 and data[start + 4] & _LZ4_HAS_BLOCK_CHECKSUMS != 0
+
+
+def plain_lz4_frame(frame: bytes) -> bytes:
+    """Return a frame's blocks with the flags that Kafka's Java client writes. Raises BadBody.
+
+    That drops the block checksums, which the lz4 library of Go's Kafka clients verified wrongly until late
+    2024. The batch has a checksum of its own.
+    """
+    blocks, view = _lz4_blocks(frame), memoryview(frame)
+    header = _LZ4_PLAIN_HEADERS.get(frame[5])
+    if header is None or not frame[4] & _LZ4_HAS_INDEPENDENT_BLOCKS:
+        raise BadBody("expected an lz4 frame with independent blocks of a standard size")
+    return b"".join([header, *map(view.__getitem__, blocks.places), bytes(4)])
+
+
 def _compress_lz4(body: bytes) -> bytes:
-    # The default level is the far slower high compression. Java clients read only independent blocks.
+    # The default level is the far slower high compression. cramjam has no option to omit block checksums.
     compressor = cramjam_module("lz4").lz4.Compressor(level=0, content_checksum=False, block_linked=False)
     compressor.compress(body)
-    return bytes(compressor.finish())
+    return plain_lz4_frame(bytes(compressor.finish()))
 
 
 def _decompress_lz4(body: bytes, limit: int) -> bytes:
     cramjam = cramjam_module("lz4")
+    try:
+        content_bytes_max = _lz4_blocks(body).content_bytes_max
+    except _TooManyBlocks:  # nodes up to release 0.8.0 stored such frames
+        content_bytes_max = len(body) * _LZ4_RATIO_MAX
     # A buffer of a fixed size is the only limit that every version and backend of cramjam enforces.
-    unpacked = bytearray(min(_lz4_content_bytes_max(body), limit))
+    unpacked = bytearray(min(content_bytes_max, limit))
     try:
         size = cramjam.lz4.decompress_into(body, unpacked)
     except cramjam.DecompressionError as error:
@@ -77,8 +137,14 @@ def _decompress_lz4(body: bytes, limit: int) -> bytes:
     return bytes(memoryview(unpacked)[:size])
 
 
-def _lz4_content_bytes_max(frame: bytes) -> int:
-    """Return an upper bound of a frame's content. Raises BadBody unless the bytes are exactly one frame.
+class _Lz4Blocks(NamedTuple):
+    places: list[slice]  # of each block in the frame, with its size and without its checksum
+    content_bytes_max: int
+    has_empty: bool
+
+
+def _lz4_blocks(frame: bytes) -> _Lz4Blocks:
+    """Find the blocks of a frame. Raises BadBody if they are too many, or the bytes are not one frame.
 
     cramjam would read further frames, but a node must not accept what other readers refuse.
     """
@@ -91,15 +157,20 @@ def _lz4_content_bytes_max(frame: bytes) -> int:
     if flags & _LZ4_HAS_DICTIONARY_ID:
         position += 4
     block_overhead = 8 if flags & _LZ4_HAS_BLOCK_CHECKSUMS else 4
-    content_bytes_max = 0
+    places: list[slice] = []
+    content_bytes_max, has_empty = 0, False
     while word := int.from_bytes(frame[position : position + 4], "little"):
         size = word & _LZ4_BLOCK_SIZE_BITS
+        places.append(slice(position, position + 4 + size))
+        if len(places) > _BLOCKS_OF_ANY_SIZE:
+            check_block_count(len(places), len(frame))
         content_bytes_max += min(size * _LZ4_RATIO_MAX, block_bytes_max)
+        has_empty |= word in _LZ4_EMPTY_BLOCKS
         position += block_overhead + size
     end = position + (8 if flags & _LZ4_HAS_CONTENT_CHECKSUM else 4)
     if end != len(frame):
         raise BadBody(f"expected one lz4 frame of {len(frame)} bytes, but it ends at byte {end}")
-    return content_bytes_max
+    return _Lz4Blocks(places, content_bytes_max, has_empty)
 
 
 def _compress_zstd(body: bytes) -> bytes:

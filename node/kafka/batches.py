@@ -83,11 +83,14 @@ async def framed(
         if row.encoding == ENCODING_KAFKA:
             if row.count < row.span and is_end and row is batches[-1][0]:
                 row, body = await _ending_at_last_record(row, body, permit)
+            crc = row.body_crc
+            if records.with_block_checksums([body]):
+                body, crc = records.without_block_checksums(body, crc)
             max_bytes -= records.PREFIX.size + len(body)
             if pieces and max_bytes < 0:
                 return pieces
             if row.next_offset > position:
-                pieces += records.prefix(row.base_offset, len(body), row.body_crc, epoch), body
+                pieces += records.prefix(row.base_offset, len(body), crc, epoch), body
                 position = row.next_offset
             continue
         try:

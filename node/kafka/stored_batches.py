@@ -76,10 +76,11 @@ def _framed(
     if counts != rows.column("span"):  # a batch that has lost records may need a marker, or a shorter range
         return {}
     epochs = map(epoch_of, rows.column("raft_index"))
+    crcs = rows.column("body_crc")
+    for at in records.with_block_checksums(bodies):
+        bodies[at], crcs[at] = records.without_block_checksums(bodies[at], crcs[at])
     pieces = bodies * 2
-    pieces[0::2] = map(
-        records.prefix, rows.column("base_offset"), map(len, bodies), rows.column("body_crc"), epochs
-    )
+    pieces[0::2] = map(records.prefix, rows.column("base_offset"), map(len, bodies), crcs, epochs)
     pieces[1::2] = bodies
     framed, first = {}, 0
     for wanted, part in parts.items():

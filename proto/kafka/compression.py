@@ -25,6 +25,13 @@ _XERIAL_MAGIC: Final = b"\x82SNAPPY\x00"
 _XERIAL_HEADER_BYTES: Final = 16
 _STEP_BYTES: Final = 1 << 20
 
+# A zstd frame: a header, blocks that each follow three bytes (last 1 bit | type 2 | size 21), and an
+# optional checksum. A full block can shrink to four bytes, so the limit does not depend on the frame's size.
+_ZSTD_MAGIC: Final = b"\x28\xb5\x2f\xfd"
+_ZSTD_HAS_CHECKSUM: Final = 0x04  # in the fifth byte
+_ZSTD_REPEATED_BYTE: Final = 1  # a block type: its size is that of its content
+_ZSTD_BLOCKS_MAX: Final = 16_384  # 4 KiB each in the largest batch
+
 
 @cache
 def has_all_codecs() -> bool:
@@ -58,6 +65,53 @@ def decompress(kind: int, data: bytes, limit: int) -> bytes:
     if kind == ZSTD:
         return _unzstd(data, limit)
     raise BadBody(f"compression type: expected 0 to {ZSTD}, got {kind}")
+
+
+def check_frame(kind: int, data: bytes) -> None:
+    """Raise BadBody if produced data has tiny blocks, or a layout that a usual consumer cannot read.
+
+    This decompresses nothing. `decompress` is more lenient, because stored batches must stay readable.
+    """
+    if kind == LZ4:
+        codec.check_lz4_frame(data, allows_linked_blocks=False)
+    elif kind == ZSTD:
+        _check_zstd_frames(data)
+    elif kind == SNAPPY and data.startswith(_XERIAL_MAGIC):
+        _check_xerial_blocks(data)
+
+
+def _check_xerial_blocks(data: bytes) -> None:
+    position, count = _XERIAL_HEADER_BYTES, 0
+    while position < len(data):
+        position, count = position + 4 + int.from_bytes(data[position : position + 4], "big"), count + 1
+        codec.check_block_count(count, len(data))
+    if position != len(data):
+        raise BadBody(f"expected snappy blocks of {len(data)} bytes, but they end at byte {position}")
+
+
+def _check_zstd_frames(data: bytes) -> None:
+    zstandard = codec.zstandard_module()
+    position, count = 0, 0
+    while position < len(data):
+        if not data.startswith(_ZSTD_MAGIC, position):
+            raise BadBody(f"expected a zstd frame at byte {position}")
+        try:
+            header_bytes = zstandard.frame_header_size(memoryview(data)[position:])
+        except zstandard.ZstdError as error:
+            raise BadBody(f"the batch cannot be decompressed: {error}") from error
+        checksum_bytes = 4 if data[position + 4] & _ZSTD_HAS_CHECKSUM else 0
+        position, word = position + header_bytes, 0
+        while not word & 1 and position <= len(data):
+            word = int.from_bytes(data[position : position + 3], "little")
+            position += 3 + (1 if word >> 1 & 3 == _ZSTD_REPEATED_BYTE else word >> 3)
+            if (count := count + 1) > _ZSTD_BLOCKS_MAX:
+                raise BadBody(
+                    f"expected at most {_ZSTD_BLOCKS_MAX} zstd blocks; "
+                    "compress the whole batch without flushing the compressor"
+                )
+        position += checksum_bytes
+    if position != len(data):
+        raise BadBody("consumers cannot read an unfinished zstd frame; close the compressor")
 
 
 def _gunzip(data: bytes, limit: int) -> bytes:

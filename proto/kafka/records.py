@@ -17,7 +17,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from quorumlog.proto.codec import BadBody
+from quorumlog.proto.checksum import crc32c
+from quorumlog.proto.codec import BadBody, has_lz4_block_checksums, plain_lz4_frame
 from quorumlog.proto.encode import varint
 from quorumlog.proto.kafka import compression
 from quorumlog.proto.protocol import MIB
@@ -83,6 +84,31 @@ def is_compressed(body: bytes) -> bool:
 def is_transactional(body: bytes) -> bool:
     """Return whether a body was produced within a transaction."""
     return bool(body[1] & TRANSACTIONAL)
+
+
+def with_block_checksums(bodies: Iterable[bytes]) -> list[int]:
+    """Return the positions of the bodies that need `without_block_checksums` before a consumer gets them."""
+    lz4, bits = compression.LZ4, CODEC_BITS
+    return [
+        position
+        for position, body in enumerate(bodies)
+        if body[1] & bits == lz4 and has_lz4_block_checksums(body, HEAD.size)
+    ]
+
+
+def without_block_checksums(body: bytes, crc: int) -> tuple[bytes, int]:
+    """Return an lz4 body in the form that Go's Kafka clients can read, and its crc.
+
+    Release 0.8.0 stored such checksums when it rewrote a batch, and some producers send them. A corrupt
+    or malformed body is returned as it is, so that a new crc hides nothing.
+    """
+    if crc32c(body) != crc:
+        return body, crc
+    try:
+        plain = body[: HEAD.size] + plain_lz4_frame(body[HEAD.size :])
+    except BadBody:
+        return body, crc
+    return plain, crc32c(plain)
 
 
 def length_of(body_size: int) -> int:

@@ -14,7 +14,6 @@ BATCH_BYTES: Final = 1_048_588  # Kafka's default for max.message.bytes
 
 # Each record takes four bytes in an offset index, however well it compresses.
 _RECORDS_PER_BYTE_MAX: Final = 32
-_LZ4_INDEPENDENT_BLOCKS: Final = 0x20  # in the fifth byte of a frame
 
 
 def checked(batch: memoryview, max_bytes: int) -> tuple[batch_pb2.BatchHeader, bytes]:
@@ -69,9 +68,8 @@ def check_records(
     head, packed = records.head_of(body), body[records.HEAD.size :]
     codec = head.attributes & records.CODEC_BITS
     try:
+        compression.check_frame(codec, packed)
         data = compression.decompress(codec, packed, limit)
-        if codec == compression.LZ4 and not packed[4] & _LZ4_INDEPENDENT_BLOCKS:
-            raise BadBody("Java consumers cannot read linked lz4 blocks")
         deltas = [(each >> 1) ^ -(each & 1) for each in _scan(data, head.records, headers_max, requires_keys)]
     except IndexError:
         raise BadBatch("malformed Kafka batch: a record is truncated") from None

@@ -17,7 +17,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import Caller
 from quorumlog.node.service.appending.append_request import has_record_rules, writable_topic
 from quorumlog.proto import batch_pb2, service_pb2
-from quorumlog.proto.batch import MIN_RECORD_BYTES
+from quorumlog.proto.batch import MIN_RECORD_BYTES, BadBatch, check_frame
 from quorumlog.proto.checksum import crc32c_of_bytes
 from quorumlog.proto.entry import appends_fragment
 from quorumlog.proto.packed import BadPacking, PackedColumns, unpack
@@ -51,6 +51,8 @@ def atomic_proposal(
         return None
     if not _are_intact(columns, sizes) or _has_fenced_producer(columns, raft_group):
         return None
+    if is_compressed and not _have_usual_frames(columns):
+        return None
     fragment = appends_fragment([each.topic_id for each in topics], columns)
     return Proposal(
         fragment, tuple(columns.bodies), owner=owner, may_notify_late=True, operation_count=len(sizes)
@@ -64,6 +66,15 @@ def _are_intact(columns: PackedColumns, sizes: list[int]) -> bool:
         and _CODECS.issuperset(columns.codecs)
         and list(map(crc32c_of_bytes, columns.bodies)) == columns.body_crc32cs
     )
+
+
+def _have_usual_frames(columns: PackedColumns) -> bool:
+    try:
+        for codec, body in zip(columns.codecs, columns.bodies, strict=True):
+            check_frame(codec, body)
+    except BadBatch:
+        return False
+    return True
 
 
 def _has_fenced_producer(columns: PackedColumns, raft_group: RaftGroup) -> bool:

@@ -19,6 +19,7 @@ from quorumlog.proto.protocol import BATCH_BYTES_MAX
 from quorumlog.proto.wire.frames import Kind
 from quorumlog.storage.format.offset_index import BatchRow
 from tests.support.local_node import error_info
+from tests.support.lz4_frames import UNUSUAL
 from tests.support.raw_wire import RawWire
 from tests.support.seeds import seed_for
 
@@ -100,6 +101,20 @@ async def test_a_malformed_batch_is_refused(node, send, method):
         request.batches[0].has_largest_timestamp = True  # that does not vouch for the body
         assert await send(node, method, request) == "BAD_BATCH", name
     assert (await node.fetch("orders", 0)).high_watermark == 0
+
+
+@pytest.mark.parametrize("send", [over_grpc, over_wire])
+@pytest.mark.parametrize("method", [Method.PRODUCE, Method.PRODUCE_STREAM, Method.TRANSACT])
+@pytest.mark.parametrize("vouches", [False, True])
+async def test_an_unusual_lz4_frame_is_refused_whoever_vouches_for_it(node, send, method, vouches):
+    producer_id = (await node.log.OpenProducer(pb.OpenProducerRequest())).producer_id
+    for name, make in UNUSUAL.items():
+        batch = sealed(make(body_of([b"a" * 99] * 2)), codec=batch_pb2.CODEC_LZ4, producer_id=producer_id)
+        batch.is_well_formed = batch.has_largest_timestamp = vouches
+        request = pb.ProduceRequest(batches=[batch])
+        if method is Method.TRANSACT:
+            request = pb.TransactRequest(batches=[batch], producer_id=producer_id, number=1)
+        assert await send(node, method, request) == "BAD_BATCH", name
 
 
 @pytest.mark.parametrize("send", [over_grpc, over_wire])

@@ -7,10 +7,13 @@ from quorumlog.client import AsyncClient
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.service.appending import produce
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.batch_pb2 import CODEC_LZ4
+from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.packed import PackedColumns, PackedTopic, packed_request
 from quorumlog.proto.protocol import PACKED_BATCHES_MAX
 from quorumlog.raft.base.errors import Busy
 from tests.support.local_node import TIMEOUT_S, batch_of, error_info
+from tests.support.lz4_frames import tiny_blocks
 from tests.support.node.requests import values_in
 
 
@@ -129,6 +132,13 @@ async def test_a_body_that_nobody_vouches_for_is_decoded(stream):
     request = packed(batch_of("a"), batch_of("b", [b"one", b"two"]))
     request.packed.counts[1], request.packed.is_well_formed = 1, False
     assert reasons(await stream(request)) == ["", "BAD_BATCH"]
+
+
+async def test_an_lz4_frame_of_tiny_blocks_is_refused(stream):
+    tiny = batch_of("b", [bytes(200)])
+    tiny.body, tiny.header.codec = tiny_blocks(tiny.body), CODEC_LZ4
+    tiny.header.body_size, tiny.header.body_crc32c = len(tiny.body), crc32c(tiny.body)
+    assert reasons(await stream(packed(batch_of("a"), tiny))) == ["", "BAD_BATCH"]
 
 
 async def test_an_error_of_raft_is_that_of_every_batch(node, stream, monkeypatch):

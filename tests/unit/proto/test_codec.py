@@ -14,8 +14,10 @@ import pytest
 import zstandard
 
 from quorumlog.proto.batch_pb2 import CODEC_LZ4, CODEC_ZSTD
-from quorumlog.proto.codec import BadBody, compress, decompress
-from quorumlog.proto.kafka import compression
+from quorumlog.proto.checksum import crc32c
+from quorumlog.proto.codec import BadBody, compress, decompress, plain_lz4_frame
+from quorumlog.proto.kafka import compression, records
+from tests.support.lz4_frames import JAVA_HEADER, UNUSUAL, frame_of_0_8_0
 
 LIMIT = 1 << 20
 TEXT = b"".join(b"order %d: one espresso;" % number for number in range(9_000))
@@ -60,10 +62,29 @@ def test_earlier_releases_read_our_lz4_frames(reference: Any, body: bytes) -> No
 
 
 @EACH_BODY
-def test_lz4_frames_for_kafka_have_independent_blocks(body: bytes) -> None:
+def test_lz4_frames_for_kafka_have_the_flags_of_the_java_client(body: bytes) -> None:
     frame = compression.compress(compression.LZ4, body)
-    assert frame[4] & 0x20
+    assert frame.startswith(JAVA_HEADER)
     assert compression.decompress(compression.LZ4, frame, LIMIT) == body
+
+
+@pytest.mark.parametrize("block_size", range(4, 8))
+def test_a_frame_with_every_optional_field_becomes_plain(reference: Any, block_size: int) -> None:
+    body = TEXT * 25
+    options = {"block_size": block_size, "block_linked": False}
+    frame = reference.compress(body, block_checksum=True, content_checksum=True, store_size=True, **options)
+    assert plain_lz4_frame(frame) == reference.compress(body, store_size=False, **options)
+
+
+def test_dropping_the_block_checksums_hides_no_corruption() -> None:
+    body = records.HEAD.pack(compression.LZ4, 0, 0, 0, -1, -1, -1, 1) + frame_of_0_8_0(TEXT)
+    corrupt = body[:99] + bytes([body[99] ^ 1]) + body[100:]
+    assert records.without_block_checksums(corrupt, crc32c(body)) == (corrupt, crc32c(body))
+
+
+@pytest.mark.parametrize("make", [frame_of_0_8_0, *UNUSUAL.values()], ids=["0.8.0", *UNUSUAL])
+def test_a_frame_that_an_earlier_release_has_stored_is_read(make: Any) -> None:
+    assert decompress(CODEC_LZ4, make(TEXT[:9_000]), LIMIT) == TEXT[:9_000]
 
 
 @pytest.mark.parametrize("name", ["short", "text", "random", "zeros"])
@@ -84,7 +105,7 @@ NOT_ONE_FRAME = {
     "a skippable frame follows": FRAME + SKIPPABLE_FRAME,
     "zeros follow": FRAME + bytes(4),
     "a corrupt header": FRAME[:6] + bytes([FRAME[6] ^ 1]) + FRAME[7:],
-    "a corrupt block": FRAME[:99] + bytes([FRAME[99] ^ 1]) + FRAME[100:],
+    "a corrupt block": FRAME[:11] + bytes(99) + FRAME[110:],
 }
 
 

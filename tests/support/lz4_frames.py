@@ -1,0 +1,30 @@
+"""Valid lz4 frames that today's codec does not write."""
+
+import cramjam
+
+JAVA_HEADER = bytes.fromhex("04224d18604082")
+_END = bytes(4)
+
+
+def frame_of_0_8_0(content):
+    """Compress as release 0.8.0 does, with block checksums."""
+    compressor = cramjam.lz4.Compressor(level=0, content_checksum=False, block_linked=False)
+    compressor.compress(content)
+    return bytes(compressor.finish())
+
+
+def _raw_block(content):
+    return (len(content) | 1 << 31).to_bytes(4, "little") + content
+
+
+def tiny_blocks(content):
+    return JAVA_HEADER + b"".join(_raw_block(bytes([each])) for each in content) + _END
+
+
+# Each makes a frame of up to 64 KiB of content.
+UNUSUAL = {
+    "tiny blocks": tiny_blocks,
+    "an empty block": lambda content: JAVA_HEADER + _raw_block(b"") + _raw_block(content) + _END,
+    "an empty compressed block": lambda content: JAVA_HEADER + b"\1\0\0\0\0" + _raw_block(content) + _END,
+    "a dictionary id": lambda content: bytes.fromhex("04224d18614001000000d0") + _raw_block(content) + _END,
+}
