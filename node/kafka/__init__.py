@@ -6,6 +6,7 @@
     produce_request.py, produce_response.py   the layouts of Produce, which are read and written by hand
     produce_joining.py lets the Produce requests that wait on a connection share a call
     produce_stream.py reads a large Produce request while it arrives
+    refused_sequences.py keeps a retriable error from becoming a sequence error in the next batch
     forwarder.py     forwards writes with acks=0 to the leader
     call.py          one request, as its handler sees it
     apis.py          the table of API keys: versions, permission and handler of each

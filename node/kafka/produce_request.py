@@ -36,6 +36,7 @@ class ProducedBatch:
 
     partition: int
     data: memoryview  # it keeps the whole frame in memory, so it becomes NO_DATA as soon as possible
+    head: bytes = b""  # a copy of the fields that precede its records, with its producer and sequence
     base_offset: int = -1
     append_time_ms: int = -1  # only in a topic with LogAppendTime
     error: Fields | None = None

@@ -48,12 +48,13 @@ class ProduceResponses:
                 code, tags = error["error_code"], self._no_tags
                 if code == ErrorCode.not_leader_or_follower and self._call.version >= 10:
                     redirect = redirect or self._call.view
-                    tags = writer.tags({0: _PAIR.pack(redirect.leader.node_id, redirect.epoch) + tags})
+                    if redirect.leads_partitions:
+                        tags = writer.tags({0: _PAIR.pack(redirect.leader.node_id, redirect.epoch) + tags})
                 pieces.append(_RESULT.pack(number, code, -1, -1, -1)[:result_bytes])
                 if self._call.version >= 8:
                     pieces += self._details(error), tags
             pieces.append(self._no_tags)
-        tags = self._no_tags if redirect is None else _endpoint_tags(redirect.leader)
+        tags = _endpoint_tags(redirect.leader) if redirect and redirect.leads_partitions else self._no_tags
         pieces += _INT32.pack(request.throttled_ms), tags
         return b"".join(pieces)
 

@@ -28,6 +28,7 @@ _CACHED_PARTITIONS: Final = 32  # larger topics are encoded each time, which bou
 _BROKERS: Final = 1  # an endpoint type; the other is controllers
 _INDEX: Final = struct.Struct(">hi")  # a partition begins with its error code and its number
 _NO_ID: Final = bytes(16)
+_FIRST_VERSION_WITH_EPOCHS: Final = 7  # of Metadata
 
 _READ, _WRITE, _CREATE, _DELETE, _ALTER, _DESCRIBE = (1 << bit for bit in range(3, 9))
 _CLUSTER_ACTION, _DESCRIBE_CONFIGS, _ALTER_CONFIGS, _IDEMPOTENT_WRITE = (1 << bit for bit in range(9, 13))
@@ -63,7 +64,7 @@ async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
     if not is_confirmed and _lacks_topic([x for x in found if isinstance(x, dict) and not x["name"]]):
         call.leave_unanswered(MAY_LACK_TOPICS)  # whatever the code, Java reports that the id does not exist
     await call.grow_response(sum(len(each.partitions) for each in found if isinstance(each, Topic)))
-    view, kind, encoded = call.view, fields_of(call.response_class)["topics"].struct, []
+    view, kind, encoded = _view_for_metadata(call), fields_of(call.response_class)["topics"].struct, []
     for each in found:
         if isinstance(each, Topic):
             with_operations = request.get("include_topic_authorized_operations")
@@ -76,6 +77,18 @@ async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
         await call.work.spend(_TOPIC_US)
     cluster = _cluster(call, request, view)
     return [encode_around(call.response_class, cluster, "topics", len(encoded), b"".join(encoded))]
+
+
+def _view_for_metadata(call: KafkaCall) -> ClusterView:
+    view = call.view
+    if view.leads_partitions:
+        return view
+    # Without a leader, aiokafka fails even idempotent writes after its request timeout. It gives no software
+    # name and sees no epochs, so it can be sent to another member.
+    if not call.client.software and call.version < _FIRST_VERSION_WITH_EPOCHS:
+        return view._replace(leads_partitions=True)
+    call.why_closing = "this node knows no leader"  # or librdkafka keeps asking it
+    return view
 
 
 def _lacks_topic(found: list[Topic | Fields]) -> bool:
@@ -118,7 +131,8 @@ def _encoded(
 ) -> bytes:
     """Encode one topic of a Metadata response. Its partitions differ only in their numbers."""
     rest = encode(fields_of(kind)["partitions"].struct, _partition(0, view))[_INDEX.size :]
-    partitions = b"".join([_INDEX.pack(0, number) + rest for number in range(count)])
+    code = _partition_error(view)
+    partitions = b"".join([_INDEX.pack(code, number) + rest for number in range(count)])
     topic = {
         "name": name,
         "topic_id": topic_id,
@@ -131,10 +145,15 @@ def _encoded(
 _cached = lru_cache(maxsize=MAX_PARTITIONS // 4)(_encoded)
 
 
+def _partition_error(view: ClusterView) -> ErrorCode:
+    return ErrorCode.none if view.leads_partitions else ErrorCode.leader_not_available
+
+
 def _partition(number: int, view: ClusterView) -> Fields:
     return {
+        "error_code": _partition_error(view),
         "partition_index": number,
-        "leader_id": view.leader.node_id,
+        "leader_id": view.partition_leader_id,
         "leader_epoch": view.epoch,
         "replica_nodes": view.replicas,
         "isr_nodes": view.in_sync,

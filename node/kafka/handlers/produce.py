@@ -33,7 +33,7 @@ from quorumlog.node.service.appending.append_request import (
     writable_topic,
 )
 from quorumlog.proto.features import Feature
-from quorumlog.proto.kafka.records import MAGIC
+from quorumlog.proto.kafka.records import EMPTY_BYTES, MAGIC, PREFIX
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import NotConfirmed, NotLeader
 from quorumlog.raft.base.proposal import Committed, Proposal
@@ -151,6 +151,7 @@ class ProduceHandler:
 
     async def _append(self, request: ProduceRequest, name: str, batch: ProducedBatch) -> None:
         await self._budget.spend(BATCH_US)
+        batch.head = bytes(batch.data[PREFIX.size : EMPTY_BYTES])
         try:
             append = await self._validated(request, name, batch)
         except Exception as error:  # noqa: BLE001 - each batch has its own outcome
@@ -315,11 +316,19 @@ class ProduceHandler:
     def _finish(self) -> None:
         requests, self._requests = self._requests, []
         if self._head.acks != 0:
+            if self._first_error is not None:
+                self._note_refusals(requests)
             self._respond(list(map(ProduceResponses(self._call).encode, requests)))
         elif (error := self._first_error) is not None:
             self._respond(error["error_message"] or error["error_code"].name)
         else:
             self._respond([])
+
+    def _note_refusals(self, requests: list[ProduceRequest]) -> None:
+        for request in requests:
+            for topic in request.topics:
+                for batch in topic.batches:
+                    self._call.client.refused_sequences.note(topic.name, batch)
 
 
 def _joined(proposals: list[Proposal]) -> Proposal:

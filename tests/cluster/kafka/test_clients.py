@@ -1,4 +1,4 @@
-"""Real Kafka clients with their default settings, through a kill of the leader."""
+"""Real Kafka clients with their default settings, through a failover."""
 
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ from tests.support.kafka.clients import (
     committed,
     described,
 )
+from tests.support.kafka.wire import Wire, errors_of
 from tests.support.waiting import eventually
 from tests.support.web import fetch
 
@@ -76,8 +77,30 @@ def group_changes(cluster):
     return re.search(rf'group_changes\w*{{.*"{GROUP}".*}} (\d+)', metrics)[1]
 
 
+def kill_the_leader(cluster):
+    cluster.kill(cluster.wait_leader())
+
+
+def cut_off_the_leader(cluster):
+    """Its clients stay connected to it, and must find the new leader."""
+    cluster.isolate(cluster.wait_leader())
+
+
+def lose_the_majority(cluster):
+    leader = cluster.wait_leader()
+    cluster.partition(*[[each] for each in cluster.node_ids])
+
+    def names_no_leader():
+        with Wire(cluster.kafka_address(leader)) as wire:
+            return errors_of(wire.call("Metadata", 12, topics=None))
+
+    eventually(names_no_leader)
+    cluster.heal()
+
+
 @pytest.mark.sample(10)
-def test_a_client_produces_and_consumes_through_a_kill_of_the_leader(quorumlog_kafka_cluster, library):
+@pytest.mark.parametrize("fault", [kill_the_leader, cut_off_the_leader, lose_the_majority])
+def test_a_client_produces_and_consumes_through_a_failover(quorumlog_kafka_cluster, library, fault):
     cluster = quorumlog_kafka_cluster
     servers, topic, client = cluster.bootstrap_servers, cluster.topic(partitions=3), cluster.client()
     plain, idempotent, read, stop = Source(b"plain"), Source(b"idempotent"), [], threading.Event()
@@ -100,7 +123,7 @@ def test_a_client_produces_and_consumes_through_a_kill_of_the_leader(quorumlog_k
             ]
             until(lambda: read and sum(committed(client).values()), "the consumer commits")
             before, changes = committed(client), group_changes(cluster)
-            cluster.kill(cluster.wait_leader())
+            fault(cluster)
             after = committed(client)
             assert all(after[partition] >= offset for partition, offset in before.items())
 
@@ -112,7 +135,8 @@ def test_a_client_produces_and_consumes_through_a_kill_of_the_leader(quorumlog_k
             end = sum(each.end for each in described(client).partitions)
             # Not left to the close: aiokafka never ends one that begins before it has found the new leader.
             until(lambda: len(read) >= end and not described(client).lag, "the consumer commits everything")
-            assert group_changes(cluster) == changes, "no rebalance"
+            if fault is kill_the_leader:
+                assert group_changes(cluster) == changes, "no rebalance"
         finally:
             for event in (plain.stop, idempotent.stop, stop):
                 event.set()

@@ -199,6 +199,25 @@ def test_a_retry_is_recognized_by_the_next_leader(quorumlog_kafka_cluster):
         assert end_of(old, name) == 1
 
 
+def test_the_gap_after_a_retriable_refusal_is_retriable_once(quorumlog_kafka_cluster):
+    """At a sequence error, librdkafka renumbers its batches, including one that may have been stored."""
+    cluster = quorumlog_kafka_cluster
+    name = cluster.topic(partitions=2)
+    _, follower = roles(cluster)
+    with Wire(cluster.kafka_address(follower)) as wire:
+        producer_id = wire.call("InitProducerId", 4).producer_id
+
+        def send(sequence, partition=0):
+            return wire.produce(name, batch(b"a", b"b", producer=(producer_id, 0, sequence)), partition)
+
+        assert send(0).error_code == ErrorCode.not_leader_or_follower
+        cluster.client().transfer_leadership(follower)
+        assert send(2, partition=1).error_code == ErrorCode.out_of_order_sequence_number
+        assert [send(each).error_code for each in (2, 4)] == [ErrorCode.not_leader_or_follower] * 2
+        assert send(2).error_code == ErrorCode.out_of_order_sequence_number  # it gave up the first batch
+        assert [send(each).base_offset for each in (0, 2, 4)] == [0, 2, 4]
+
+
 def test_a_write_without_a_majority_gets_no_definite_error(quorumlog_kafka_cluster):
     cluster = quorumlog_kafka_cluster
     name = cluster.topic()
