@@ -16,6 +16,8 @@
     directory_reader.py    the data directory of a stopped node
     pruner.py            deletes old backups
     lock.py              prevents pruning during a backup
+    record_files.py      reads the files of a backup
+    expiry.py            stops a restore whose records would expire at once
     checker.py           verifies a backup
     restorer.py          creates the data directory of a node, or a temporary one to inspect a backup
     tiered_restorer.py   for such a restore, puts the records of tiered topics into the bucket

@@ -18,10 +18,18 @@ from pathlib import Path
 from typing import Any, Final
 
 from quorumlog.backup.bucket_source import BucketSource
-from quorumlog.backup.catalogue import all_backups, backup_ids, find_backup
+from quorumlog.backup.catalogue import (
+    CLUSTER_ID,
+    all_backups,
+    backup_ids,
+    cluster_id_of,
+    find_backup,
+    newest_backups,
+)
 from quorumlog.backup.checker import check
 from quorumlog.backup.cluster_reader import ClusterReader
 from quorumlog.backup.directory_reader import read_directory
+from quorumlog.backup.expiry import refuse_expiry
 from quorumlog.backup.index import ID, Backup, BackupError
 from quorumlog.backup.maker import BackupMaker, Source
 from quorumlog.backup.object_repairer import repair_from
@@ -30,7 +38,7 @@ from quorumlog.backup.restorer import check_empty, restore
 from quorumlog.backup.target import Target, open_target
 from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.client.admin.tiering import OffsetRange
-from quorumlog.client.aio import AsyncClient
+from quorumlog.client.aio import AsyncClient, connection_of
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.connection.tls import Tls
 from quorumlog.node.config.data_directory import DirectoryRefused, identity_of
@@ -41,6 +49,7 @@ from quorumlog.storage.format.keyring import BadKeys, Keyring
 from quorumlog.storage.tiering.bucket import S3
 
 REPORT_S: Final = 0.2
+_CLUSTER_ID_WAIT_MS: Final = 10_000  # a new cluster has its id moments after its first election
 _EXPECTED: Final = (
     QuorumlogError,
     BackupError,
@@ -123,22 +132,23 @@ def _reset(job: Mapping[str, Any], target: Target) -> object:
 
 
 def _repair(job: Mapping[str, Any], target: Target) -> object:
-    backup = find_backup(target, job["id"])
-
     async def repair() -> object:
         async with _client(job) as client:
+            backup = await asyncio.to_thread(find_backup, target, job["id"], await _own_cluster_id(client))
             return asdict(await repair_from(client, backup, target, accepts_loss=job["accept_loss"]))
 
     return asyncio.run(repair())
 
 
 def _list(_job: Mapping[str, Any], target: Target) -> object:
-    return [_described(backup) for backup in all_backups(target, _warn)]
+    return [{**_described(x), "cluster_id": cluster_id_of(target, x)} for x in all_backups(target, _warn)]
 
 
 def _prune(job: Mapping[str, Any], target: Target) -> object:
     within = None if job["keep_within_s"] is None else dt.timedelta(seconds=job["keep_within_s"])
-    pruned = prune(target, keep_last=job["keep_last"], keep_within=within, dry_run=job["dry_run"])
+    pruned = prune(
+        target, keep_last=job["keep_last"], keep_within=within, retire=job["retire"], dry_run=job["dry_run"]
+    )
     return {**asdict(pruned), "dry_run": job["dry_run"]}
 
 
@@ -158,19 +168,27 @@ def _inspect(job: Mapping[str, Any], _target: Target) -> object:
 
 
 def _verify(job: Mapping[str, Any], target: Target) -> object:
-    backup = find_backup(target, job["id"])
-    check(backup, target, Progress())
-    return _described(backup)
+    backups = [find_backup(target, job["id"])] if job["id"] else list(newest_backups(target).values())
+    for backup in backups:
+        check(backup, target, Progress())
+    return {**_described(backups[0]), "other_clusters": list(map(_described, backups[1:]))}
 
 
-def _find_source(job: Mapping[str, Any], target: Target) -> tuple[Backup, Target]:
+async def _own_cluster_id(client: AsyncClient) -> str:
+    """Return the running cluster's id, or a text that matches no backup if the cluster has none."""
+    return (await connection_of(client).cluster_id(_CLUSTER_ID_WAIT_MS)).hex() or "none"
+
+
+def _find_source(job: Mapping[str, Any], target: Target, own_cluster_id: str = "") -> tuple[Backup, Target]:
     """Return the backup to restore and its files. A bucket without backups may be that of tiered storage."""
-    is_backup = ID.fullmatch(job["id"]) if job["id"] else backup_ids(target)
+    is_backup = (
+        (ID.fullmatch(job["id"]) or CLUSTER_ID.fullmatch(job["id"])) if job["id"] else backup_ids(target)
+    )
     if job["target"].startswith(S3) and not is_backup:
         source = BucketSource(job["target"], Progress(), _warn)
         if manifests := source.manifests():
-            return source.backup(manifests, job["id"], job.get("topic", "")), source
-    return find_backup(target, job["id"]), target
+            return source.backup(manifests, job["id"], job.get("topic", ""), own_cluster_id), source
+    return find_backup(target, job["id"], own_cluster_id), target
 
 
 def _lacks(backup: Backup, target: Target) -> dict[str, object]:
@@ -189,6 +207,8 @@ def _restore(job: Mapping[str, Any], target: Target) -> object:
     directory = Path(_required(job, "directory")).absolute()
     check_empty(directory)
     backup, target = _find_source(job, target)
+    if not (job["keep_all"] or job.get("allow_expiry")):
+        refuse_expiry(backup, target, time.time_ns() // 1_000_000)
     cluster = job["cluster"] or backup.cluster
     restore(
         backup,
@@ -206,14 +226,26 @@ def _restore(job: Mapping[str, Any], target: Target) -> object:
 
 
 def _restore_topic(job: Mapping[str, Any], target: Target) -> object:
-    backup, target = _find_source(job, target)
+    async def own_cluster_id() -> str:
+        async with _client(job) as client:
+            return await _own_cluster_id(client)
+
+    backup, target = _find_source(job, target, "" if job["id"] else asyncio.run(own_cluster_id()))
     name = backup.topics[0].name if isinstance(target, BucketSource) else job["topic"]
     new_name = job["name"] or name
 
     async def restore_topic() -> dict[str, int]:
         async with _client(job) as client:
             restorer = TopicRestorer(client, Progress(), _keyring(job), _warn)
-            count = await restorer.restore(backup, target, name, new_name, resumes=job["resume"])
+            count = await restorer.restore(
+                backup,
+                target,
+                name,
+                new_name,
+                resumes=job["resume"],
+                keeps_all=job["keep_all"],
+                allows_expiry=job["allow_expiry"],
+            )
             return {"records": count, "skipped_records": restorer.skipped_records}
 
     counts = asyncio.run(restore_topic())

@@ -74,9 +74,11 @@ class BucketSource(S3Target):
                 return {name: each for name, each in found.items() if each is not None}
         raise BackupError(f"{self.where(folder)}: the manifests are replaced faster than they can be read")
 
-    def backup(self, manifests: Mapping[str, BucketManifest], wanted: str, topic: str = "") -> Backup:
+    def backup(
+        self, manifests: Mapping[str, BucketManifest], wanted: str, topic: str = "", own_cluster_id: str = ""
+    ) -> Backup:
         """Read the objects of the tiered topics, or of one. See ManifestChoice. Raises BackupError."""
-        choice = ManifestChoice(manifests, wanted, topic)
+        choice = ManifestChoice(manifests, wanted, topic, own_cluster_id)
         state = choice.state()
         if state.feature_level > NEWEST_LEVEL:
             raise BackupError("this bucket was written by a newer version of quorumlog")

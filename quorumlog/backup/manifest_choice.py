@@ -25,12 +25,15 @@ _NAMES_SHOWN: Final = 10
 class ManifestChoice:
     """One manifest among all those in a bucket."""
 
-    def __init__(self, manifests: Mapping[str, BucketManifest], wanted_id: str, topic: str) -> None:
+    def __init__(
+        self, manifests: Mapping[str, BucketManifest], wanted_id: str, topic: str, own_cluster_id: str = ""
+    ) -> None:
         """Choose by id, or else the newest of the only history. Raises BackupError.
 
-        `topic` is NAME or NAME@ID. If it is empty, all tiered topics are chosen.
+        `topic` is NAME or NAME@ID. If it is empty, all tiered topics are chosen. With `own_cluster_id`,
+        the history of another cluster needs `wanted_id`.
         """
-        self._name = _choose(manifests, wanted_id, topic)
+        self._name = _choose(manifests, wanted_id, topic, own_cluster_id)
         self._topic = topic
         self._siblings = {x: each for x, each in manifests.items() if _folder_of(x) == _folder_of(self._name)}
         self.manifest = manifests[self._name]
@@ -133,7 +136,7 @@ def _succeeds(manifests: Mapping[str, BucketManifest], new: str, old: str) -> bo
     return old in manifests[new].earlier or precedes(manifests[old], manifests[new])
 
 
-def _choose(manifests: Mapping[str, BucketManifest], wanted_id: str, topic: str) -> str:
+def _choose(manifests: Mapping[str, BucketManifest], wanted_id: str, topic: str, own_cluster_id: str) -> str:
     heads = [old for old in manifests if not any(_succeeds(manifests, new, old) for new in manifests)]
     # A running cluster keeps replacing its manifest, so the newest one also goes by its epoch.
     ids = {name: _id_of(name) for name in manifests}
@@ -145,6 +148,9 @@ def _choose(manifests: Mapping[str, BucketManifest], wanted_id: str, topic: str)
     else:
         found = [name for name in heads if _matching(manifests[name], topic)]
         problem = f"no topic {topic!r}" if topic else "no tiered topic"
+        if own_cluster_id and found:
+            found = [name for name in found if manifests[name].state.birth_id.hex() == own_cluster_id]
+            problem = f"only other clusters than the running one have the topic {topic!r}"
     if len(found) == 1:
         return found[0]
     if found:

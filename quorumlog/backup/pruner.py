@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import datetime as dt
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from quorumlog.backup.catalogue import BACKUPS, UNFINISHED, backup_ids, index_name, read_index
+from quorumlog.backup.catalogue import BACKUPS, UNFINISHED, backup_ids, cluster_id_of, index_name, read_index
 from quorumlog.backup.checker import SUSPECT, suspicion_of
 from quorumlog.backup.index import FILES, ID, Backup, BackupError, time_of
 from quorumlog.backup.lock import STALE_S, Lock
@@ -35,27 +35,35 @@ class Pruned:
     kept: tuple[str, ...]  # ids, oldest first
     removed: tuple[str, ...]
     files: tuple[str, ...]  # unused files, including those of interrupted backups
+    clusters: tuple[str, ...]  # the ids of those that keep backups; the one with the newest backup first
 
 
 def prune(
-    target: Target, *, keep_last: int = 0, keep_within: dt.timedelta | None = None, dry_run: bool = False
+    target: Target,
+    *,
+    keep_last: int = 0,
+    keep_within: dt.timedelta | None = None,
+    retire: Collection[str] = (),
+    dry_run: bool = False,
 ) -> Pruned:
-    """Delete the backups that neither `keep_last` nor `keep_within` retains, separately per cluster name.
+    """Delete the backups that neither `keep_last` nor `keep_within` retains, separately per cluster id.
 
     `keep_last` keeps the N newest. `keep_within` is measured from the newest backup, not from now, so nothing
-    expires while no backups are taken. Raises BackupError, OSError.
+    expires while no backups are taken. `retire` has the ids of clusters that keep no backup at all.
+
+    Raises BackupError, OSError.
     """
     if keep_last < 0 or (not keep_last if keep_within is None else keep_within < dt.timedelta()):
         raise BackupError("expected keep_last of at least 1, or a non-negative keep_within")
     if not target.names(FILES) and not target.names(BACKUPS):
         raise BackupError("no backup found")
     if dry_run:
-        return _plan(target, keep_last, keep_within)
+        return _plan(target, keep_last, keep_within, retire)
     with Lock(target, "prune") as lock:
         if rival := lock.find_conflict(lambda kind, began: True):
             advice = f"retry later; the lock of a killed process expires after {STALE_S / 60:g} minutes"
             raise BackupError(f"{rival} has locked this backup location: {advice}")
-        pruned = _plan(target, keep_last, keep_within)
+        pruned = _plan(target, keep_last, keep_within, retire)
         # Indexes first: an interruption leaves no backup that lacks a file.
         for name in (*map(index_name, pruned.removed), *pruned.files):
             lock.check()
@@ -63,7 +71,9 @@ def prune(
         return pruned
 
 
-def _plan(target: Target, keep_last: int, keep_within: dt.timedelta | None) -> Pruned:
+def _plan(
+    target: Target, keep_last: int, keep_within: dt.timedelta | None, retire: Collection[str]
+) -> Pruned:
     there = {
         name for folder in (BACKUPS, UNFINISHED, FILES, ROTATION, SUSPECT) for name in target.names(folder)
     }
@@ -73,7 +83,10 @@ def _plan(target: Target, keep_last: int, keep_within: dt.timedelta | None) -> P
     newer: dict[str, list[str]] = {}  # ids by cluster, newest first
     for backup_id in reversed(backup_ids(target)):
         backup = _read(target, backup_id)
-        ids = newer.setdefault(backup.cluster, [])
+        ids = newer.setdefault(cluster_id := cluster_id_of(target, backup), [])
+        if cluster_id in retire:
+            removed.append(backup_id)
+            continue
         ids.append(backup_id)
         if len(ids) == 1:
             _check_complete(backup, there)
@@ -85,9 +98,12 @@ def _plan(target: Target, keep_last: int, keep_within: dt.timedelta | None) -> P
             removed.append(backup_id)
         if _has_gaps(target, backup):  # it must not displace an older backup that has those records
             ids.pop()
-    return Pruned(
-        tuple(kept[::-1]), tuple(removed[::-1]), tuple(sorted(filter(_OURS.fullmatch, there - used)))
-    )
+    if unknown := sorted(set(retire) - newer.keys()):
+        raise BackupError(f"no backup is of the cluster {unknown[0]}: pass an id that `backup ls` shows")
+    if retire and not kept:
+        raise BackupError("no backup would remain, so nothing was deleted: back up the new cluster first")
+    unused = tuple(sorted(filter(_OURS.fullmatch, there - used)))
+    return Pruned(tuple(kept[::-1]), tuple(removed[::-1]), unused, tuple(x for x in newer if x not in retire))
 
 
 def _is_kept(ids: Sequence[str], keep_last: int, keep_within: dt.timedelta | None) -> bool:

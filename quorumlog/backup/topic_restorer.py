@@ -11,14 +11,14 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from pathlib import Path
-from typing import Any, Final, TypeAlias
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from typing import Any, Final, TypeAlias, cast
 
-from quorumlog.backup.checker import check_file, check_topics
-from quorumlog.backup.index import Backup, BackupError, BackupFile, BackupTopic
+from quorumlog.backup.checker import check_topics
+from quorumlog.backup.index import Backup, BackupError, BackupTopic
+from quorumlog.backup.record_files import open_records, read_checked, rows_of
 from quorumlog.backup.restorer import abort_open_transactions
-from quorumlog.backup.target import MemoryFiles, Target
+from quorumlog.backup.target import Target
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import TopicExists
 from quorumlog.client.producer.outgoing import ProducerRecord
@@ -26,15 +26,14 @@ from quorumlog.node.machine.bucket import BUCKET
 from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.node.machine.transaction_index import PartitionTransactions
 from quorumlog.proto import entry_pb2
-from quorumlog.proto.batch import BadBatch, decode_batch
+from quorumlog.proto.batch import BadBatch, Header, decode_batch
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
-from quorumlog.storage.catalogue.batch_file import BatchFile
 from quorumlog.storage.format.aborted import AbortedRanges, is_aborted
 from quorumlog.storage.format.keyring import NO_KEYS, Keyring
 from quorumlog.storage.format.offset_index import BatchRow
 
-_BYTES_AT_ONCE: Final = 1 << 20
-_ROWS_AT_ONCE: Final = 512
+_SIZE_LIMITS: Final = "retention_bytes", "retention_records"  # ages count from the restore
+_OVERHEAD_BYTES: Final = 8  # of a record or a header in an uncompressed batch, for tags, sizes and the time
 _Batch: TypeAlias = tuple[int, list[ProducerRecord[Any, Any]]]  # with its partition
 
 
@@ -60,18 +59,27 @@ class TopicRestorer:
         self._redacted: dict[int, set[int]] = {}  # offsets, by partition
 
     async def restore(
-        self, backup: Backup, target: Target, name: str, new_name: str, *, resumes: bool
+        self,
+        backup: Backup,
+        target: Target,
+        name: str,
+        new_name: str,
+        *,
+        resumes: bool,
+        keeps_all: bool = False,
+        allows_expiry: bool = False,
     ) -> int:
         """Write the topic `name` to `new_name`; return the new topic's record count.
 
-        `resumes` continues an interrupted restore into an existing topic. Raises BackupError, QuorumlogError,
-        StorageError, OSError.
+        `resumes` continues an interrupted restore into an existing topic. If the records exceed the
+        topic's size limits, `keeps_all` omits those limits, `allows_expiry` sets them, and otherwise nothing
+        is restored. Raises BackupError, QuorumlogError, StorageError, OSError.
         """
         wanted = [topic for topic in backup.topics if topic.name == name]
         if not wanted:
             names = ", ".join(topic.name for topic in backup.topics[:10])
             raise BackupError(f"backup {backup.id} has no topic {name!r}; it has {names or 'none'}")
-        state = entry_pb2.StateSnapshot.FromString(_checked(target, backup.state))
+        state = entry_pb2.StateSnapshot.FromString(read_checked(target, backup.state))
         check_topics(backup, state)
         if state.feature_level > NEWEST_LEVEL:
             raise BackupError("this backup was created by a cluster with a newer version of quorumlog")
@@ -90,9 +98,14 @@ class TopicRestorer:
         }
         # If a file is corrupt or a key is missing, fail before the topic is created.
         for file in wanted[0].files:
-            batch_file = await asyncio.to_thread(_opened, target, file)
-            for _, row in _rows(batch_file, topic):
+            batch_file = await asyncio.to_thread(open_records, target, file)
+            for _, row in rows_of(batch_file, topic):
                 self._keyring.decrypt(row, batch_file.read(row.position, row.body_size))
+        if keeps_all:
+            for limit_name in _SIZE_LIMITS:
+                topic.settings.ClearField(limit_name)
+        elif not allows_expiry:
+            await self._refuse_expiry(self._batches(target, wanted[0], topic), topic)
         await self._create(topic, new_name, resumes=resumes)
         there = await self._client.end_offsets(new_name)
         if len(there) != len(topic.partitions):
@@ -105,6 +118,24 @@ class TopicRestorer:
         if limit := _config_of(topic).get("max_record_bytes"):
             await self._client.alter_topic(new_name, max_record_bytes=limit)
         return count
+
+    async def _refuse_expiry(self, batches: AsyncIterator[_Batch], topic: entry_pb2.TopicState) -> None:
+        """Raise BackupError if the records exceed a size limit, as they can without their compression."""
+        bytes_max, count_max = topic.settings.retention_bytes, topic.settings.retention_records
+        if not (bytes_max or count_max):
+            return
+        sizes, counts = Counter[int](), Counter[int]()
+        async for number, records in batches:
+            sizes[number] += sum(map(_stored_bytes, records))
+            counts[number] += len(records)
+            if 0 < bytes_max < sizes[number] or 0 < count_max < counts[number]:
+                limit_name = "retention_bytes" if 0 < bytes_max < sizes[number] else "retention_records"
+                raise BackupError(
+                    f"the restored records of {topic.name} would exceed its {limit_name}, so the oldest "
+                    "would be deleted at once. Pass --keep-all to restore it without its size limits, or "
+                    "--allow-expiry to keep the limits"
+                )
+        self._done = 0
 
     async def _create(self, topic: entry_pb2.TopicState, new_name: str, *, resumes: bool) -> None:
         config = _config_of(topic)
@@ -162,8 +193,8 @@ class TopicRestorer:
     ) -> AsyncIterator[_Batch]:
         """Yield the records batch by batch, those of each partition in order."""
         for file in backed.files:
-            batch_file = await asyncio.to_thread(_opened, target, file)
-            for number, stored in _rows(batch_file, topic):
+            batch_file = await asyncio.to_thread(open_records, target, file)
+            for number, stored in rows_of(batch_file, topic):
                 if is_aborted(self._aborted.get(number, {}), stored):
                     continue
                 row, body = self._keyring.decrypt(stored, batch_file.read(stored.position, stored.body_size))
@@ -192,24 +223,10 @@ class TopicRestorer:
             self._warn(f"{topic.name}/{number}: skipped the malformed batch at {offsets}: {error}")
 
 
-def _checked(target: Target, file: BackupFile) -> bytes:
-    content = target.read(file.name)
-    check_file(file, [content])
-    return content
-
-
-def _opened(target: Target, file: BackupFile) -> BatchFile:
-    memory = MemoryFiles({Path(file.name).name: bytearray(_checked(target, file))})
-    return BatchFile.of_archive(memory.file_system, Path(file.name))
-
-
-def _rows(file: BatchFile, topic: entry_pb2.TopicState) -> Iterator[tuple[int, BatchRow]]:
-    """Yield (partition number, index entry) for each batch in a backup file, except trimmed batches."""
-    for number, partition in enumerate(topic.partitions):
-        offset = max(partition.start_offset, file.offset_index.first_offset(topic.topic_id, number) or 0)
-        while rows := file.offset_index.rows(topic.topic_id, number, offset, _BYTES_AT_ONCE, _ROWS_AT_ONCE):
-            yield from ((number, row) for row in rows)
-            offset = rows[-1].next_offset
+def _stored_bytes(record: ProducerRecord[Any, Any]) -> int:
+    headers = cast("Sequence[Header]", record.headers)
+    size = len(record.value or b"") + len(record.key or b"") + _OVERHEAD_BYTES
+    return size + sum(len(name) + len(value) + _OVERHEAD_BYTES for name, value in headers)
 
 
 def _config_of(topic: entry_pb2.TopicState) -> dict[str, Any]:

@@ -27,7 +27,11 @@ from quorumlog.proto.text import BadText, read_path, text_of
 
 _TARGET = click.argument("target", metavar="TARGET")
 BACKUP_ID = click.option(
-    "--id", "backup_id", default="", metavar="ID", help="id of the backup (default: the newest)"
+    "--id",
+    "backup_id",
+    default="",
+    metavar="ID",
+    help="id of a backup, or of a cluster for its newest backup (default: the newest)",
 )
 KEY_FILE = click.option(
     "--key-file",
@@ -118,7 +122,11 @@ def list_backups(options: Options) -> int:
         [each["id"], each["cluster"], _time(each), len(each["topics"]), format_size(each["bytes"])]
         for each in found
     ]
-    print_table(["BACKUP", "CLUSTER", "AS OF", "TOPICS", "SIZE"], rows)
+    titles = ["BACKUP", "CLUSTER", "AS OF", "TOPICS", "SIZE"]
+    if len({each["cluster_id"] for each in found}) > 1:
+        titles.append("CLUSTER ID")
+        rows = [[*row, each["cluster_id"]] for row, each in zip(rows, found, strict=True)]
+    print_table(titles, rows)
     return 0
 
 
@@ -126,12 +134,16 @@ def list_backups(options: Options) -> int:
 @_TARGET
 @BACKUP_ID
 def verify(options: Options) -> int:
-    """Read a whole backup, and verify the checksum of every file."""
+    """Read a whole backup, and verify the checksum of every file.
+
+    Without --id, this verifies the newest backup of each cluster in the location.
+    """
     found = _done(options, do="verify", id=options.backup_id)
     if found is None:
         return 1
     if not print_structured(found, options.output):
-        print_result(f"backup {found['id']} verified: {_summary(found)}")
+        for each in (found, *found["other_clusters"]):
+            print_result(f"backup {each['id']} verified: {_summary(each)}")
     return 0
 
 
@@ -152,17 +164,27 @@ def verify(options: Options) -> int:
     metavar="DURATION",
     help="keep backups made within this time of the newest one",
 )
+@click.option(
+    "--retire",
+    multiple=True,
+    metavar="CLUSTER_ID",
+    help="delete all backups of this cluster, such as one that a restore has replaced; may be repeated",
+)
 @click.option("--dry-run", is_flag=True, help="show what would be deleted, and delete nothing")
 def prune(options: Options) -> int:
     """Delete the backups outside --keep-last and --keep-within, and the files that only they use.
 
-    The options apply to each cluster name separately, and always keep its newest backup. The files of
+    The options apply to each cluster id separately, and always keep its newest backup. The files of
     interrupted backups are deleted too. If a backup to the same location is running, pruning fails and
     deletes nothing.
     """
     if options.keep_last is None and options.keep_within is None:
         raise click.UsageError("give --keep-last N, --keep-within DURATION, or both")
-    job = {"keep_last": options.keep_last or 0, "keep_within_s": options.keep_within}
+    job = {
+        "keep_last": options.keep_last or 0,
+        "keep_within_s": options.keep_within,
+        "retire": options.retire,
+    }
     found = _done(options, do="prune", dry_run=options.dry_run, **job)
     if found is None:
         return 1
@@ -172,6 +194,11 @@ def prune(options: Options) -> int:
             print_result(f"{verb} backup {backup_id}")
         files, kept = pluralize(len(found["files"]), "unused file"), pluralize(len(found["kept"]), "backup")
         print_result(f"{verb} {files}; {kept} kept")
+        if len(found["clusters"]) > 1:
+            print_info(
+                f"{len(found['clusters'])} clusters keep backups here; to delete those of one that no longer "
+                "exists, pass --retire with its id from `quorumlog backup ls`"
+            )
     return 0
 
 
@@ -212,8 +239,11 @@ backup = _BackupGroup(
 @click.option(
     "--keep-all",
     is_flag=True,
-    help="turn off the topics' age limits and log.retention_age, so that old records do not expire at once",
+    help="turn off the limits that would delete restored records at once: the topics' age limits and "
+    "log.retention_age, or with --topic, its size limits",
 )
+@click.option("--allow-expiry", is_flag=True, help="keep those limits, even if they delete records at once")
+@click.option("--accept-loss", is_flag=True, help="exit with 0 even if the source lacks records")
 @click.option(
     "--tiered",
     is_flag=True,
@@ -240,8 +270,14 @@ def restore(options: Options) -> int:
     SOURCE can also be a cluster's tiering.bucket. The command then restores the uploaded records, and lists
     the offsets that are missing. There, --topic also finds a deleted topic whose objects still exist.
 
-    --topic restores a topic's partitions, records and settings, but its offsets restart at 0.
+    --topic restores a topic's partitions, records and settings, but its offsets restart at 0. Without --id,
+    it takes only a backup of the running cluster, and --to needs a location with the backups of one cluster.
+
+    If retention would delete restored records at once, nothing is restored until you pass --keep-all or
+    --allow-expiry. If records are known to be missing, the others are restored, and the exit code is 1.
     """
+    if options.keep_all and options.allow_expiry:
+        raise click.UsageError("give either --keep-all or --allow-expiry")
     if bool(options.directory) == bool(options.topic):
         raise click.UsageError(
             "give either --to DIR, to restore a cluster, or --topic NAME, to restore one topic"
@@ -256,6 +292,7 @@ def _restore_directory(options: Options) -> int:
         "node_id": options.node_id,
         "cluster": options.cluster,
         "keep_all": options.keep_all,
+        "allow_expiry": options.allow_expiry,
         "tiered": options.tiered,
         "bucket": options.bucket,
     }
@@ -271,17 +308,14 @@ def _restore_directory(options: Options) -> int:
             print_info("retention by age is off: set the topics' limits and log.retention_age again later")
         identity = f"--node-id {options.node_id} --cluster {found['restored_as']}"
         print_info(f"start it: quorumlog serve --data {options.directory} {identity} ...")
-    return 0
+    return _exit_code(found, options)
 
 
 def _restore_topic(options: Options) -> int:
-    if options.keep_all:
-        raise click.UsageError(
-            "--keep-all needs --to; for a single restored topic, change the retention with `topic alter`"
-        )
     warn_ignored("with --topic", "node_id", "cluster", "tiered", "bucket")
     destination = destination_of(options).to_json()
     job = {"topic": options.topic, "name": options.name, "resume": options.resume, "destination": destination}
+    job |= {"keep_all": options.keep_all, "allow_expiry": options.allow_expiry}
     found = _done(options, do="restore_topic", keys=keys_of(options), id=options.backup_id, **job)
     if found is None:
         return 1
@@ -290,7 +324,16 @@ def _restore_topic(options: Options) -> int:
         _print_missing(found)
     if skipped := found["skipped_records"]:
         print_stderr(f"could not restore {pluralize(skipped, 'record')} in malformed batches")
-    return 1 if skipped else 0
+    return _exit_code(found, options)
+
+
+def _exit_code(found: Mapping[str, Any], options: Options) -> int:
+    """Return 1 for a restore that is known to lack records, unless the user has accepted that."""
+    has_gaps = any(map(found.get, ("missing", "not_uploaded", "undecided", "skipped_records")))
+    if not has_gaps or options.accept_loss:
+        return 0
+    print_stderr("error: the restore is finished, but lacks records; --accept-loss makes it exit with 0")
+    return 1
 
 
 def _print_missing(found: Mapping[str, Any]) -> None:

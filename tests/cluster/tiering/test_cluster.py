@@ -275,7 +275,10 @@ def test_the_cli_restores_a_deleted_topic_and_names_a_former_bucket(nodes, clien
     client.describe_tiering()  # the manifest is current
     nodes.stop(nodes.wait_for_leader())
     client.describe_tiering()
-    report = backups.quorumlog("restore", url, "--topic", "events", *servers)
+    incomplete = backups.run("restore", url, "--topic", "events", "--as", "first", *servers)
+    assert (incomplete.returncode, "--accept-loss" in incomplete.stderr) == (1, True)
+    client.delete_topic("first")
+    report = backups.quorumlog("restore", url, "--topic", "events", "--accept-loss", *servers)
     assert report["records"] > COUNT / 3
     assert read(client) == [value_of(number) for number in range(report["records"])]
     assert [(x["first"], x["end"]) for x in report["not_uploaded"]] == [(report["records"], COUNT)]

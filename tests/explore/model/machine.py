@@ -21,7 +21,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
 import quorumlog
-from quorumlog.backup.catalogue import backup_ids
+from quorumlog.backup.catalogue import backup_ids, cluster_id_of
 from quorumlog.backup.checker import check
 from quorumlog.backup.cluster_reader import ClusterReader
 from quorumlog.backup.directory_reader import read_directory
@@ -856,13 +856,18 @@ class LogModel(RuleBasedStateMachine):
 
     @step(has_backups, keep_last=one_of(1, 2), keep_within=one_of(None, timedelta(hours=1)))
     async def prune(self, keep_last, keep_within):
-        target, newest = open_target(str(self.place)), time_of(self.backups[-1][0].id)
+        target = open_target(str(self.place))
+        newest_first = {}  # by cluster: a restore makes a new one
+        for backup, *_ in reversed(self.backups):
+            newest_first.setdefault(cluster_id_of(target, backup), []).append(backup.id)
         prune(target, keep_last=keep_last, keep_within=keep_within)
-        self.backups = [
+        kept = {
             each
-            for age, each in zip(range(len(self.backups))[::-1], self.backups, strict=True)
-            if age < keep_last or (keep_within and newest - time_of(each[0].id) <= keep_within)
-        ]
+            for ids in newest_first.values()
+            for age, each in enumerate(ids)
+            if age < keep_last or (keep_within and time_of(ids[0]) - time_of(each) <= keep_within)
+        }
+        self.backups = [each for each in self.backups if each[0].id in kept]
         assert backup_ids(target) == [backup.id for backup, *_ in self.backups]
         for backup, oracle, _ in self.backups:
             await self._read_backup(backup, oracle)
@@ -907,7 +912,9 @@ class LogModel(RuleBasedStateMachine):
         async with quorumlog.open_async(self.root / f"copy-{backup.id}", settings=SMALL) as log:
             log._node.services.leader_tasks.stop()  # the copy has the topic's limits
             restorer = TopicRestorer(log, _ignore, KEYRING)
-            await restorer.restore(backup, open_target(str(self.place)), most.name, "copy", resumes=False)
+            await restorer.restore(
+                backup, open_target(str(self.place)), most.name, "copy", resumes=False, allows_expiry=True
+            )
             got = [each.headers for each in sorted(await _consume(log, "copy"), key=lambda x: x.partition)]
         needed = [each.headers for each in least.records if each.is_present]
         expected = [each.headers for each in most.records if each.is_present and each.headers in got + needed]

@@ -55,7 +55,9 @@ class Restores:
         async with quorumlog.open_async(next(self._paths), settings=self.settings) as log:
             log._node.services.leader_tasks.stop()
             restorer = TopicRestorer(log, lambda *_: None, Keyring(KEYS.values()))
-            await restorer.restore(backup, source, backup.topics[0].name, "copy", resumes=False)
+            await restorer.restore(
+                backup, source, backup.topics[0].name, "copy", resumes=False, allows_expiry=True
+            )
             return jobs._lacks(backup, source), await _read(log, await log.describe_topic("copy"))
 
     async def check(self, wanted, oracle, redacted):

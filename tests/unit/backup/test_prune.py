@@ -11,6 +11,7 @@ from dataclasses import replace
 
 import pytest
 
+import quorumlog
 from quorumlog.backup import lock, maker
 from quorumlog.backup.catalogue import all_backups, backup_ids, index_name
 from quorumlog.backup.checker import check
@@ -25,13 +26,13 @@ from tests.support.waiting import eventually
 __all__ = ["log", "target"]
 
 
-async def daily(log, target, days=(1, 2, 3, 4), cluster="quorumlog"):
+async def daily(log, target, days=(1, 2, 3, 4)):
     """Make a backup of each day, with a topic that they share and one that changes."""
     for day in days:
         await fill(log, "orders", 2)
         await fill(log, "quiet", 2 * (day == 1))
         made = await back_up(log, target)
-        dated = replace(made, id=f"202001{day:02}T000000000Z", cluster=cluster)
+        dated = replace(made, id=f"202001{day:02}T000000000Z")
         target.delete(index_name(made.id))
         target.write(index_name(dated.id), dated.to_json())
 
@@ -62,10 +63,20 @@ async def test_a_backup_stays_if_either_rule_keeps_it(log, target, last, days, k
     }
 
 
-async def test_each_cluster_keeps_its_own_backups(log, target):
-    await daily(log, target, (1, 2), "one")
-    await daily(log, target, (3, 4), "other")
-    assert days_of(prune(target, keep_last=1).kept) == [2, 4]
+@pytest.mark.parametrize("have_ids", [True, False])
+async def test_each_cluster_keeps_its_own_backups_until_it_is_retired(log, target, tmp_path, have_ids):
+    await daily(log, target, (1, 2))
+    async with quorumlog.open_async(tmp_path / "namesake") as namesake:
+        await daily(namesake, target, (3, 4))
+    for each in () if have_ids else all_backups(target):  # as release 0.1.0 wrote them
+        target.write(index_name(each.id), replace(each, birth_id="").to_json())
+    pruned = prune(target, keep_last=1)
+    assert days_of(pruned.kept) == [2, 4]
+    for retire, problem in [(["typo"], "backup ls"), (pruned.clusters, "no backup would remain")]:
+        with pytest.raises(BackupError, match=problem):
+            prune(target, keep_last=1, retire=retire)
+    assert days_of(prune(target, keep_last=1, retire=pruned.clusters[1:]).kept) == [4]
+    assert days_of(backup_ids(target)) == [4]
 
 
 async def test_leftovers_of_killed_backups_go_and_foreign_files_stay(log, target):

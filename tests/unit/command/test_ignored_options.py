@@ -63,7 +63,7 @@ async def test_a_record_limit_is_refused_or_holds(node, start_node):
     [
         ("restore {0} --to {0}/data --as other", "warning: --as has no effect with --to"),
         ("restore {0} --topic a --node-id n2", "warning: --node-id has no effect with --topic"),
-        ("restore {0} --topic a --keep-all", "--keep-all needs --to"),
+        ("restore {0} --topic a --keep-all --allow-expiry", "either --keep-all or --allow-expiry"),
         ("restore {0} --topic a --key-file {0}/keys", "the file contains null bytes"),
         ("verify {0} --rate 5", "warning: --rate has no effect on a directory"),
     ],
