@@ -6,6 +6,7 @@
 # CLI in its container. It never gets the CA's key.
 
 x-environment: &environment
+  QUORUMLOG_INSECURE_PLAINTEXT: ${QUORUMLOG_INSECURE_PLAINTEXT:-false}
   QUORUMLOG_TLS__AUTHORITY: /etc/quorumlog/admin/ca.pem
   QUORUMLOG_LOGIN__LISTEN: 0.0.0.0:9654
   QUORUMLOG_CA: /etc/quorumlog/admin/ca.pem

@@ -9,11 +9,12 @@
 # a listener for each, because a Kafka client connects to the addresses that the brokers advertise.
 # Status pages, probes and metrics are at http://localhost:9652, 9662 and 9672. These ports also read and write
 # records (docs/use/http.md), so they are open on loopback only.
-# Without TLS (docs/reference/security.md), every container in this network has full access: add only those that you trust.
+# The nodes run without TLS (QUORUMLOG_INSECURE_PLAINTEXT), so every container in this network has full access. Add only
+# those that you trust, and turn on TLS before you publish a port beyond loopback: see docs/reference/security.md.
 
 x-node: &node
   # The tag changes with the version and with the settings below, which an older image would refuse.
-  image: ${QUORUMLOG_IMAGE:-quorumlog:0.9.0-e0aa4971}
+  image: ${QUORUMLOG_IMAGE:-quorumlog:0.9.0-b003ddac}
   restart: unless-stopped
   # To stop, a node transfers leadership, finishes its requests and syncs. That takes less than a second, unless the
   # disk is slow.
@@ -83,6 +84,7 @@ x-environment: &environment
   QUORUMLOG_TLS__CERTIFICATE:
   QUORUMLOG_TLS__KEY:
   QUORUMLOG_TLS__AUTHORITY:
+  QUORUMLOG_INSECURE_PLAINTEXT: ${QUORUMLOG_INSECURE_PLAINTEXT:-true}
   QUORUMLOG_AUTHORIZATION__GRANTS:
   QUORUMLOG_LOGIN__LISTEN:
   QUORUMLOG_LOGIN__ADVERTISED:

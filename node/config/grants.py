@@ -58,9 +58,8 @@ class Grant:
         return self.topics is None if self.producers is None else self.producers.fullmatch(name) is not None
 
 
-EVERYTHING: Final = Grant(
-    frozenset(ROLES), source="no grants are defined, and a certificate without roles has full access"
-)
+# Stands for the roles of another client, whose certificate the node has not seen.
+UNSEEN_ROLES: Final = Grant(frozenset(ROLES), source="the roles in its certificate, if it has any")
 
 
 class Entry(NamedTuple):
@@ -122,9 +121,7 @@ class GrantTable:
 def granted(client: Identity, in_file: Sequence[Grant] | None, in_log: GrantTable) -> Sequence[Grant]:
     """Return a client's effective grants. `in_file` are those in the node's grants file, if it has one."""
     if in_file is None and not in_log.entries and not client.user_version:
-        if client.roles:
-            return (Grant(client.roles, source="the roles in its certificate"),)
-        return (EVERYTHING,)
+        return (Grant(client.roles, source="the roles in its certificate"),) if client.roles else ()
     return (*(in_file or ()), *in_log.of(client.name))
 
 
@@ -144,6 +141,14 @@ def why_allowed(grants: Sequence[Grant], client: str, role: str, kind: str, name
         return False, f"no grant gives {client} the role {role}"
     about = f"{kind} {name}" if kind else "the whole cluster"
     return False, f"{client} has the role {role}, but not for {about}: {', '.join(_sources(of_role))}"
+
+
+def why_no_topic_matches(patterns: Iterable[str]) -> str:
+    """Return the problem with the first pattern that no topic's name can match, or an empty string."""
+    for each in patterns:
+        if not _TOPICS.fullmatch(each):
+            return f"topics: expected letters, digits, '.', '_', '-' and '*', got {each[:249]!r}"
+    return ""
 
 
 @lru_cache(_PATTERNS_MAX)
@@ -194,9 +199,8 @@ def _parsed(entry: object, where: str) -> Entry:
         if role not in ROLES:
             raise BadTable(f"roles: expected {', '.join(ROLES)}, got {role!r}")
     objects = {key: _texts(entry, key) for key in _OBJECTS if key in entry}
-    for topic in objects.get("topics", ()):
-        if not _TOPICS.fullmatch(topic):
-            raise BadTable(f"topics: expected letters, digits, '.', '_', '-' and '*', got {topic!r}")
+    if problem := why_no_topic_matches(objects.get("topics", ())):
+        raise BadTable(problem)
     return Entry(clients, frozenset(roles), entry_pb2.Rights(**objects), where)
 
 

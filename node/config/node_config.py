@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TypeVar, cast, get_args
 
+from quorumlog.node.config.exposure import INSECURE, refused_port
 from quorumlog.node.config.key_source import KeyCommand, KeyFile, KeySource
 from quorumlog.node.config.memory_sizes import MemorySizes
 from quorumlog.node.config.parse import Address, BadValue, PeerNames
@@ -204,6 +205,7 @@ class Config:
     external_client: Endpoint | None = None  # the port for that address, if it has its own
     external_wire: Endpoint | None = None
     http_access: HttpAccess = HttpAccess()
+    insecure_plaintext: bool = False  # see exposure.py
     # The settings as they were written, for display.
     settings: tuple[ShownSetting, ...] = field(default=(), compare=False)
 
@@ -235,7 +237,7 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
     groups = {title: parser.add_argument_group(title) for title in _SECTIONS.values()}
     for setting in SETTINGS.values():
         default = f" (default: {setting.default})" if setting.default else ""
-        group = groups[_SECTIONS[setting.key.rpartition(".")[0]]]
+        group = groups[_SECTIONS["tls" if setting.key == INSECURE else setting.key.rpartition(".")[0]]]
         group.add_argument(setting.flag, dest=setting.key, metavar="VALUE", help=setting.help + default)
 
 
@@ -281,7 +283,7 @@ def effective(given: Mapping[str, RawSetting]) -> str:
     """Return every setting as TOML, with its source, for --print-config."""
     lines = []
     for setting in SETTINGS.values():
-        entry = _entry(given, setting)
+        entry = _visible_entry(given, setting)
         if entry is None:
             lines.append(f"# {setting.key} is not set")
         else:
@@ -365,12 +367,16 @@ def _entry(given: Mapping[str, RawSetting], setting: Setting) -> RawSetting | No
     return entry
 
 
-def _shown(given: Mapping[str, RawSetting], setting: Setting) -> ShownSetting:
+def _visible_entry(given: Mapping[str, RawSetting], setting: Setting) -> RawSetting | None:
+    """Return a setting as any output or error may show it."""
     entry = _entry(given, setting)
+    return RawSetting("(hidden)", entry.source) if entry is not None and setting.is_secret else entry
+
+
+def _shown(given: Mapping[str, RawSetting], setting: Setting) -> ShownSetting:
+    entry = _visible_entry(given, setting)
     if entry is None:
         return ShownSetting(setting.key, "", "", setting.help)
-    if setting.key == KeyCommand.setting:  # it may contain a token
-        return ShownSetting(setting.key, "(hidden)", entry.source, setting.help)
     text = entry.value if isinstance(entry.value, str) else _toml(entry.value)
     return ShownSetting(setting.key, text, entry.source, setting.help)
 
@@ -398,7 +404,7 @@ class _Builder:
         members, peer_advertised = self._members(node_id, peer_listen)
         client_listen = self._required("client.listen", Address)
         client = Endpoint(client_listen, self._advertised("client", client_listen))
-        return Config(
+        config = Config(
             cluster=self._required("cluster", str),
             node_id=node_id,
             data=Path(self._required("data", str)),
@@ -423,8 +429,26 @@ class _Builder:
             external_client=self._external_port("client"),
             external_wire=self._external_port("wire", "wire.listen", "client.external_listen"),
             http_access=self._http_access(),
+            insecure_plaintext=self._required(INSECURE, bool),
             settings=tuple(_shown(self._given, setting) for setting in SETTINGS.values()),
         )
+        self._check_exposure(config)
+        return config
+
+    def _check_exposure(self, config: Config) -> None:
+        if (port := refused_port(config)) is None:
+            return
+        key, address = port
+        allow = SETTINGS[INSECURE]
+        secure = "set tls.certificate, tls.key and tls.authority"
+        if config.tls is not None:
+            secure = "turn off kafka.sasl_plaintext"
+        problem = (
+            f"{address} is beyond loopback and has no TLS, so anyone on the network could read and change "
+            f"records; {secure}, or, if you trust the whole network, set {allow.key} = true "
+            f"({allow.variable}=true)"
+        )
+        raise ConfigError(self._given[key].source, key, problem)
 
     def _optional(self, key: str, kind: type[_Value]) -> _Value | None:
         entry = _entry(self._given, SETTINGS[key])
@@ -433,7 +457,7 @@ class _Builder:
         try:
             value = SETTINGS[key].parse(entry.value)
         except BadValue as error:
-            raise ConfigError(entry.source, key, f"{error}, got {entry.value!r}") from error
+            raise self._wrong(key, error.expected) from error
         assert isinstance(value, kind), f"the parser of {key} must return {kind}, not {type(value)}"
         return value
 
@@ -447,7 +471,7 @@ class _Builder:
         return value
 
     def _wrong(self, key: str, expected: str) -> ConfigError:
-        entry = _entry(self._given, SETTINGS[key])
+        entry = _visible_entry(self._given, SETTINGS[key])
         assert entry is not None, f"only a setting that has a value can be invalid, but {key} has none"
         return ConfigError(entry.source, key, f"expected {expected}, got {entry.value!r}")
 

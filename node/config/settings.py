@@ -37,6 +37,7 @@ class Setting:
     default: str | None
     help: str  # one line, for --help and `cluster config get`
     details: str = ""  # further sentences in Markdown, only for the reference page
+    is_secret: bool = False  # its value is never shown
 
     @property
     def variable(self) -> str:
@@ -145,7 +146,13 @@ _TABLE = (
         details="The status page links to it. The default is `http.listen`, with the host of "
         "`client.advertised` if that is not a reachable address.",
     ),
-    Setting("http.records", parse_switch, "false", "serve writes and reads of records under /v1"),
+    Setting(
+        "http.records",
+        parse_switch,
+        "false",
+        "serve writes and reads of records under /v1",
+        details="Beyond loopback and without TLS, the status page also needs it to show records.",
+    ),
     Setting("http.origins", parse_origins, None, "origins of other sites whose pages may use /v1 (CORS)"),
     Setting(
         "http.hosts",
@@ -202,6 +209,7 @@ _TABLE = (
         parse_switch,
         "false",
         "require SASL on the Kafka ports, and serve them without TLS",
+        details="Beyond loopback, it also needs `insecure_plaintext`.",
     ),
     Setting(
         "kafka.auto_create_topics",
@@ -325,6 +333,7 @@ _TABLE = (
         None,
         "shell command that prints the encryption keys",
         details="Use it instead of a file. It must finish within 30 s.",
+        is_secret=True,  # it may contain a token
     ),
     Setting(
         "limits.memory",
@@ -397,6 +406,13 @@ _TABLE = (
         parse_text,
         None,
         "PEM file: the CA that signed the certificates of all nodes and clients",
+    ),
+    Setting(
+        "insecure_plaintext",
+        parse_switch,
+        "false",
+        "allow ports beyond loopback without TLS, which gives full access to anyone who can reach them",
+        details="See [Plaintext and TLS](security.md#plaintext-and-tls).",
     ),
     Setting(
         "authorization.grants",

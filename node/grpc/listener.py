@@ -66,15 +66,7 @@ def open_port(
     config: Config, interceptor: AuthInterceptor | None, certificates: Certificates | None
 ) -> ClientPort:
     """Bind the client port without starting its server. Raises OSError."""
-    listen = config.client.listen
-    port = _bound("client.listen", config.client, config, interceptor, certificates)
-    if listen.is_loopback and config.external_client is not None:
-        listen = config.external_client.listen
-    if certificates is None and not (listen.is_loopback and config.peer.listen.is_loopback):
-        logger.warning(
-            "TLS is off: anyone who can reach %s or %s has full access", listen, config.peer.listen
-        )
-    return port
+    return _bound("client.listen", config.client, config, interceptor, certificates)
 
 
 def open_external_port(

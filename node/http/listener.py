@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 
+from quorumlog.node.config.exposure import http_hides_records
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.http.api.app import RecordsApi
 from quorumlog.node.http.app import HttpApp, PageFiles
@@ -65,7 +66,7 @@ class HttpListener:
             **HistoryViews(self._history).handlers,
         }
         sites = Sites(config)
-        viewers = Viewers(config.cluster, grants, tls=self._tls)
+        viewers = Viewers(config.cluster, grants, tls=self._tls, hides_records=http_hides_records(config))
         app = HttpApp(sites, services.runner, viewers, self._handlers).asgi
         tls = certificates.serving if certificates is not None else None
         self._api: RecordsApi | None = None

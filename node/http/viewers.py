@@ -1,7 +1,8 @@
 """Authentication and authorization of HTTP requests.
 
-Without TLS everything is allowed. With TLS a client certificate is optional, because health probes have none,
-but a caller without one sees no topics. A caller with a certificate is authorized like a gRPC client:
+Without TLS everything is allowed, except on a port that must hide records (config/exposure.py): there, every
+caller has only the role `describe`. With TLS a client certificate is optional, because health probes have
+none, but a caller without one sees no topics. A caller with a certificate is authorized like a gRPC client:
 security/access.py lists the permission that each path requires.
 """
 
@@ -12,11 +13,12 @@ from typing import Final
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.grants import Grant
-from quorumlog.node.requests.call import ANYONE, Caller
+from quorumlog.node.requests.call import ANYONE, Anyone, Caller
 from quorumlog.node.requests.outcomes import Writes
 from quorumlog.node.security.access import PERMISSIONS, Access
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.security.tls import CertificateParser
+from quorumlog.proto.identity import DESCRIBE
 from quorumlog.proto.methods import Scope
 from quorumlog.proto.reason import Reason
 
@@ -64,10 +66,38 @@ class Unauthenticated:
 UNAUTHENTICATED_CALLER: Final = Unauthenticated()
 
 
+class Monitor(Anyone):
+    """An anonymous caller with the role `describe`, which sees topics and groups but nothing of records."""
+
+    def __init__(self, method: str) -> None:
+        self._is_allowed = DESCRIBE in PERMISSIONS[method].roles
+
+    def admit(self) -> None:
+        if not self._is_allowed:
+            problem = "this port is beyond loopback and has no TLS, so it returns no records"
+            raise Refusal(Reason.PERMISSION_DENIED, f"{problem}: turn on TLS, or set http.records")
+
+    def require(self, topic: str) -> None:
+        self.admit()
+
+    def sees(self, topic: str) -> bool:
+        return self._is_allowed
+
+    def require_group(self, group: str) -> None:
+        self.admit()
+
+    def sees_group(self, group: str) -> bool:
+        return self._is_allowed
+
+    def calling(self, method: str) -> Caller:
+        return Monitor(method)
+
+
 class Viewers:
     """Identifies and admits the caller of each request."""
 
-    def __init__(self, cluster: str, grants: Grants, *, tls: bool) -> None:
+    def __init__(self, cluster: str, grants: Grants, *, tls: bool, hides_records: bool = False) -> None:
+        self._hides_records = hides_records
         self._grants = grants
         self._tls = tls
         self._certificate_parser = CertificateParser(cluster)
@@ -78,6 +108,9 @@ class Viewers:
         Raises Refusal if it may not call the method, or if the certificate has expired or has no identity.
         """
         is_public = PERMISSIONS[method].scope is Scope.PUBLIC
+        if self._hides_records:
+            (monitor := Monitor(method)).admit()
+            return monitor
         if not self._tls:
             return ANYONE
         if certificate is None:

@@ -170,10 +170,6 @@ MEANINGS: Final[Mapping[str, str]] = {
     "listener.sasl_protects_only_the_kafka_ports_without_tls": (
         "Kafka clients need a password, but the other ports are unprotected."
     ),
-    "listener.sasl_without_tls_kafka_clients_send_their_passwords": (
-        "`kafka.sasl_plaintext` is on, so Kafka traffic is not encrypted."
-    ),
-    "listener.tls_is_off_anyone_who_can_reach_or": "The node runs without TLS, and trusts every connection.",
     "listener_watch.a_listener_has_ended_exiting_accepts_no_connections": (
         "One of the node's ports has closed, so it exits with code 69. Earlier lines may have the cause."
     ),

@@ -146,7 +146,9 @@ class Access:
         return any(grant.producers is not None and grant.covers_producer(name) for grant in grants)
 
     def grants_of(self, client: str) -> Sequence[Grant]:
-        return self._grants.of(self.identity if client == self.identity.name else Identity(client))
+        if client == self.identity.name:
+            return self._grants.of(self.identity)
+        return self._grants.of_absent(client)
 
     def grants_in_file(self) -> Sequence[Grant] | None:
         return self._grants.in_file(self.identity)
@@ -189,8 +191,18 @@ class Access:
         objects = {"topic": topic, "group": group, "producer": producer}
         about = "".join(f" on {kind} {name[:249]!r}" for kind, name in objects.items() if name)
         called = self._method if self._method.startswith("GET ") else self._method.rpartition("/")[2]
-        problem = f"{self.identity} may not call {called}{about}: {why}"
+        problem = f"{self.identity} may not call {called}{about}: {why}{self._advice()}"
         raise Refusal(Reason.PERMISSION_DENIED, problem, client=self.identity.name)
+
+    def _advice(self) -> str:
+        """Return how to give access to a certificate without roles, in a cluster without grants."""
+        who = self.identity
+        if who.is_node or who.roles or who.user_version or self._grants.are_defined:
+            return ""
+        return (
+            "; its certificate names no role, and the cluster has no grants: issue a certificate with roles "
+            "(`quorumlog certs client NAME --role ROLE`), or list the client in the file authorization.grants"
+        )
 
     def _log_object(self, name: str) -> None:
         """Write the topic or group that a request names to the audit log, if its method is audited."""

@@ -1,8 +1,8 @@
 """Each client's permissions: from the node's grants file and the log, or from the roles in its certificate.
 
 If the node has a grants file, or the replicated log has any grant, then only those grants count, and roles in
-certificates are ignored. Otherwise a certificate has the roles that it names, or all permissions if it names
-none. A user with a password always needs a grant.
+certificates are ignored. Otherwise a certificate has only the roles that it names. A user with a password
+always needs a grant.
 
 After a restart, a node does not know the replicated grants until it has caught up with the log. Until then it
 serves the clients in its grants file, and other clients must use another node.
@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.config.grants import BadTable, Grant, GrantTable, granted, load, pattern
+from quorumlog.node.config.grants import UNSEEN_ROLES, BadTable, Grant, GrantTable, granted, load, pattern
 from quorumlog.node.config.node_config import ConfigError, unreadable
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.proto import entry_pb2
@@ -78,6 +78,16 @@ class Grants:
                 return in_file
             raise Refusal(Reason.NOT_CAUGHT_UP, "this node has not loaded the grants yet; retry later")
         return granted(client, in_file, self._in_log())
+
+    def of_absent(self, name: str) -> Sequence[Grant]:
+        """Return the most that a client other than the caller can have. Raises Refusal, as `of` does."""
+        grants = self.of(Identity(name))
+        return grants if self.are_defined else (UNSEEN_ROLES,)
+
+    @property
+    def are_defined(self) -> bool:
+        """Whether a grants file or a grant in the log takes the place of the roles in certificates."""
+        return self._table is not None or bool(self._in_log().entries)
 
     def user(self, name: str) -> entry_pb2.User | None:
         """Return the user with this name, or None. Raises Refusal if this node has not caught up yet."""

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Sequence
 
+from quorumlog.node.base.leadership import Leadership
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.session_tokens import token_at
-from quorumlog.node.config.grants import GrantTable, granted, why_allowed
+from quorumlog.node.config.grants import GrantTable, granted, why_allowed, why_no_topic_matches
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.machine.result import AccessChanged
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -17,6 +19,7 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto import service_pb2 as pb
 from quorumlog.proto.identity import ADMIN, ROLES
 from quorumlog.proto.methods import Method
+from quorumlog.proto.protocol import FOR_EVER_MS
 from quorumlog.proto.reason import Reason
 
 _KINDS = ("topic", "group", "producer")
@@ -45,14 +48,22 @@ class AccessService:
         operation = entry_pb2.Operation(**{kind: getattr(request, kind)})
 
         async def apply(left_s: float) -> bytes:
-            if kind == "set_user":
-                lifetime_ms = min(request.expires_after_ms, _LIFETIME_MS_MAX)
-                operation.set_user.expires_ms = lifetime_ms and time.time_ns() // 1_000_000 + lifetime_ms
+            until_s = time.monotonic() + left_s
+            self._check_effect(call.caller, operation)
             async with self._changing:
-                self._check(call.caller, operation, may_open=request.may_open)
-                committed, result = await call.writes.propose(self._raft_group, operation, left_s)
+                steps = [operation]
+                if kind == "set_user":
+                    # A new leader may not have applied the user's lifetime or grants yet.
+                    await Leadership(self._raft_group.consensus).confirm(left_s)
+                    operation.set_user.expires_ms = self._expiry_ms(request)
+                    # The grants go first: after a failure in between, the deletion can be repeated.
+                    steps[:0] = self._revocations(operation.set_user)
+                self._check(call.caller, steps, may_open=request.may_open)
+                for step in steps:
+                    left_s = until_s - time.monotonic()
+                    committed, result = await call.writes.propose(self._raft_group, step, left_s)
+                    audit("access", caller=str(call.caller.identity or ""), change=_shown(step))
             assert isinstance(result, AccessChanged), f"expected an AccessChanged result, got {result!r}"
-            audit("access", caller=str(call.caller.identity or ""), change=_shown(operation))
             token = token_at(self._machine, committed.index)
             return pb.ChangeAccessResponse(
                 token=token, grant_id=result.grant_id, expires_ms=operation.set_user.expires_ms
@@ -60,31 +71,61 @@ class AccessService:
 
         return await self._router.submit(Method.CHANGE_ACCESS, raw, call, apply)
 
-    def _check(self, caller: Caller, operation: entry_pb2.Operation, *, may_open: bool) -> None:
+    def _expiry_ms(self, request: pb.ChangeAccessRequest) -> int:
+        """Return when a user's new secret expires, or 0. By default it has the lifetime of the old one."""
+        lifetime_ms, old = request.expires_after_ms, self._machine.access.users.get(request.set_user.name)
+        if not lifetime_ms and old is not None and old.expires_ms:
+            lifetime_ms = max(1, old.expires_ms - old.changed_ms)
+        if lifetime_ms in (0, FOR_EVER_MS) or not request.set_user.verifiers:
+            return 0
+        return time.time_ns() // 1_000_000 + min(lifetime_ms, _LIFETIME_MS_MAX)
+
+    def _revocations(self, user: entry_pb2.User) -> list[entry_pb2.Operation]:
+        """Return the removals of the grants for a user that is deleted, which a namesake would inherit."""
+        access = self._machine.access
+        if user.verifiers or user.name not in access.users:
+            return []
+        return [
+            entry_pb2.Operation(remove_grant=entry_pb2.RemoveGrant(grant_id=grant.grant_id))
+            for grant in access.grants
+            if grant.clients == user.name
+        ]
+
+    def _check_effect(self, caller: Caller, operation: entry_pb2.Operation) -> None:
+        """Raise Refusal for a grant or role that could never apply."""
+        if operation.HasField("add_grant") and caller.identity is None and not self._has_sasl:
+            problem = "without TLS, clients are not identified, so a grant would restrict nobody"
+            advice = "first set tls.certificate, tls.key and tls.authority on the nodes"
+            raise Refusal(Reason.BAD_REQUEST, f"{problem}: {advice}")
+        patterns = (*operation.add_grant.rights.topics, *operation.set_role.rights.topics)
+        if problem := why_no_topic_matches(patterns):
+            raise Refusal(Reason.BAD_REQUEST, problem)
+
+    def _check(self, caller: Caller, steps: Sequence[entry_pb2.Operation], *, may_open: bool) -> None:
         """Raise Refusal if an access control change would take away the caller's own admin rights.
 
-        Removing the last grant can open the cluster to all clients, so that also requires `may_open`.
+        Removing the last grant makes the roles in certificates count again, so that requires `may_open`.
         """
         if caller.identity is None:
             return
         access, name, in_file = self._machine.access, caller.identity.name, caller.grants_in_file()
         if caller.identity.user_version and name not in access.users:  # changed while it waited for the lock
             raise Refusal(Reason.UNAUTHENTICATED, f"the user {name} was deleted")
-        grants, roles = list(access.grants), list(access.roles)
+        removed = {step.remove_grant.grant_id for step in steps if step.HasField("remove_grant")}
+        grants, roles = [each for each in access.grants if each.grant_id not in removed], list(access.roles)
+        operation = steps[-1]
         if operation.HasField("add_grant"):
             grants.append(operation.add_grant)
-        elif operation.HasField("remove_grant"):
-            grants = [each for each in grants if each.grant_id != operation.remove_grant.grant_id]
+        elif operation.HasField("set_role"):
+            roles = [each for each in roles if each.name != operation.set_role.name] + [operation.set_role]
         elif operation.HasField("set_user"):
             user = operation.set_user
-            if caller.identity.user_version and user.name == name and not user.verifiers:
+            if user.name == name and not user.verifiers and (caller.identity.user_version or removed):
                 raise Refusal(
                     Reason.BAD_REQUEST, f"{name} cannot delete its own user; ask another administrator"
                 )
-        else:
-            roles = [each for each in roles if each.name != operation.set_role.name] + [operation.set_role]
         if access.grants and not grants and in_file is None and not may_open:
-            problem = "removing the last grant gives full access to every client certificate without roles"
+            problem = "removing the last grant gives every client certificate the roles that it names"
             raise Refusal(
                 Reason.BAD_REQUEST, f"{problem}; to remove it anyway, pass --last (in Python, last=True)"
             )
@@ -92,6 +133,8 @@ class AccessService:
         if not why_allowed(after, name, ADMIN, "", "")[0]:
             problem = f"{name} would lose the permission to manage access"
             advice = f"first grant {name} the admin role for the whole cluster"
+            if not grants and in_file is None:
+                advice = "use a certificate that names the role admin"
             raise Refusal(Reason.BAD_REQUEST, f"{problem}: {advice}")
 
     @handles(Method.DESCRIBE_ACCESS)

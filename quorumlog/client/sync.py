@@ -2295,7 +2295,8 @@ class Client(Surface):
     ) -> int:
         """Add a grant (an ACL entry) and return its id, for revoke(). Raises InvalidRequest.
 
-        Once the first grant exists, everything that is not granted is denied.
+        Once the first grant exists, everything that is not granted is denied. A cluster that identifies no
+        clients, because it has neither TLS nor SASL, refuses the call.
 
         `clients`: a pattern for user names and the names in client certificates.
         `roles`: "produce", "consume", "admin", "redact", "describe", or custom roles with their own patterns.
@@ -2309,8 +2310,8 @@ class Client(Surface):
     def revoke(self, grant_id: int, *, last: bool = False) -> None:
         """Remove a grant (an ACL entry). Raises InvalidRequest.
 
-        Removing the last grant requires `last=True`: once no grants exist, every client whose certificate
-        does not restrict its roles has full access.
+        Removing the last grant requires `last=True`: once no grants exist, every client certificate has the
+        roles that it names, for all topics.
         """
         self._thread.run(self._client.revoke(grant_id, last=last), _write(self._client))
 
@@ -2340,8 +2341,9 @@ class Client(Surface):
     def set_password(self, name: str, password: str) -> None:
         """Create a user, or replace its password or token. A user has no access until a grant names it.
 
-        Only SCRAM verifiers are sent to the cluster, never the password. Raises UnknownOption if the name is
-        invalid or the password has fewer than 12 characters.
+        Only SCRAM verifiers are sent to the cluster, never the password. It has the lifetime of the secret
+        that it replaces. Raises UnknownOption if the name is invalid or the password has fewer than 12
+        characters.
         """
         self._thread.run(self._client.set_password(name, password), _write(self._client))
 
@@ -2349,14 +2351,18 @@ class Client(Surface):
         """Create a user or replace its secret, and return a random token that cannot be retrieved again.
 
         `expires_after`: a duration such as "30d", after which the token stops working, even on open
-        connections. With None it never expires.
+        connections, or "never". With None it has the lifetime of the secret that it replaces, and a new
+        user's token never expires.
         """
         return self._thread.run(
             self._client.issue_token(name, expires_after=expires_after), _write(self._client)
         )
 
     def delete_user(self, name: str) -> None:
-        """Delete a user, but keep its grants. Its open streams fail on next use. Raises InvalidRequest."""
+        """Delete a user, and revoke the grants for exactly its name. Raises InvalidRequest.
+
+        Its open streams fail on next use. A certificate with the same name loses those grants, too.
+        """
         self._thread.run(self._client.delete_user(name), _write(self._client))
 
     def check_access(

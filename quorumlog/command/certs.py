@@ -127,12 +127,12 @@ def node(options: Options) -> int:
     help="role of the client if the cluster has no grants; may be repeated (default: all roles)",
 )
 def client(options: Options) -> int:
-    """Create a client's certificate.
+    """Create a client's certificate, which names the client and its roles.
 
     Only the owner can read the files. Existing files are never overwritten.
     """
     authority = _authority(options)
-    made = authority.make_client(options.name, options.roles, days=options.days)
+    made = authority.make_client(options.name, options.roles or _ROLES, days=options.days)
     _say(options, made)
     if options.output in ("text", "wide"):
         print_info("\nto use the certificate with the CLI:\n")

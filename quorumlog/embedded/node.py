@@ -50,6 +50,7 @@ _NOT_HERE = (
     "http.",
     "kafka.",
     "tls.",
+    "insecure_plaintext",
     "peers",
     "authorization.",
     "logging.",

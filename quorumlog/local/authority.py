@@ -105,12 +105,12 @@ class Authority:
     def make_client(
         self,
         name: str,
-        roles: Iterable[str] = (),
+        roles: Iterable[str] = identity.ROLES,
         *,
         days: float = CERTIFICATE_DAYS,
         now: dt.datetime | None = None,
     ) -> CertificateFiles:
-        """Create a client's certificate. Its `roles` apply only if the cluster has no grants configured."""
+        """Create a client's certificate, which names its `roles`. They apply if the cluster has no grants."""
         _check_name("client", name)
         uris = [identity.client_uri(self.cluster, name)]
         for role in sorted(set(roles)):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import ssl
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
@@ -11,6 +12,7 @@ from quorumlog.client.connection.tls import Tls
 from quorumlog.local.addresses import Addresses
 from quorumlog.local.authority import Authority, make_authority
 from quorumlog.local.process import STOP_TIMEOUT_S, NodeProcess, UnknownNode
+from quorumlog.proto.identity import ADMIN, role_uri
 
 START_TIMEOUT_S = 30.0
 _NAME = "local"
@@ -32,7 +34,9 @@ class LocalCertificates:
     def client(self) -> Tls:
         """Return the client's certificate."""
         certificate, key = self._files(f"client-{_CLIENT}")
-        if not certificate.exists():
+        if not certificate.exists() or not self._names_roles(certificate):
+            certificate.unlink(missing_ok=True)
+            key.unlink(missing_ok=True)
             self._authority.make_client(_CLIENT)
         return Tls(self._authority.certificate_file, certificate, key)
 
@@ -48,6 +52,11 @@ class LocalCertificates:
         tls = self.node(node_id)
         files = {"certificate": tls.cert, "key": tls.key, "authority": tls.ca}
         return {f"tls.{name}": str(Path(file).absolute()) for name, file in files.items()}
+
+    def _names_roles(self, certificate: Path) -> bool:
+        """Return False for the certificate of a directory from before 0.9.0, which would have no access."""
+        encoded = ssl.PEM_cert_to_DER_cert(certificate.read_text())
+        return role_uri(self._authority.cluster, ADMIN).encode() in encoded
 
     def _files(self, name: str) -> tuple[Path, Path]:
         return self._directory / f"{name}.pem", self._directory / f"{name}.key"

@@ -45,7 +45,9 @@ _PORT_VARIABLES: Final[dict[Port, str]] = {
 _COMMAND_S: Final = 180.0
 _POLL_S: Final = 0.05
 # Node settings in the developer's shell are meant for other nodes, except the two for records over HTTP.
-_NOT_INHERITED: Final = re.compile(r"QUORUMLOG_(?!HTTP__(RECORDS|HOSTS)$)(PEERS$|[A-Z]+__)")
+_NOT_INHERITED: Final = re.compile(
+    r"QUORUMLOG_(?!HTTP__(RECORDS|HOSTS)$)(PEERS$|INSECURE_PLAINTEXT$|[A-Z]+__)"
+)
 
 
 def _unsupported(name: str) -> Callable[..., NoReturn]:

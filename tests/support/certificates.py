@@ -11,6 +11,7 @@ from quorumlog.client.connection.tls import Tls
 from quorumlog.local.authority import Authority, CertificateFiles, make_authority
 from quorumlog.node.config.node_config import TlsConfig
 from quorumlog.node.security.tls import Certificates
+from quorumlog.proto.identity import ROLES
 
 LOOPBACK = ("127.0.0.1", "localhost")
 EXPIRED = dt.datetime(2020, 1, 1, tzinfo=dt.UTC)
@@ -44,7 +45,7 @@ class TestAuthority:
         return TlsConfig(self._made[key].certificate, self._made[key].key, self.file)
 
     def client(
-        self, name: str, roles: Sequence[str] = (), *, now: dt.datetime | None = None, variant: str = ""
+        self, name: str, roles: Sequence[str] = ROLES, *, now: dt.datetime | None = None, variant: str = ""
     ) -> Tls:
         """What a client shows."""
         key = f"client {name}", variant

@@ -212,10 +212,12 @@ def access(client, name):
     client.set_role(name, ["consume"], topics=[name])
     assert list(client.list_roles()) == [name]
     client.delete_role(name)
-    grant = client.grant("*", ["admin"])
-    assert len(client.list_grants()) == 1
+    with refused(api.InvalidRequest):  # there is no TLS
+        client.grant("*", ["admin"])
+    assert not client.list_grants()
     assert client.check_access("admin").allowed
-    client.revoke(grant, last=True)
+    with refused(api.InvalidRequest):
+        client.revoke(1, last=True)
     client.set_quota(name, max_groups=1)
     assert name in [quota.clients for quota in client.list_quotas()]
 

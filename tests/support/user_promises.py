@@ -66,6 +66,7 @@ USER_PROMISES = {
         "unit/node/test_audit.py",
         "unit/node/test_authorities.py",
         "unit/node/test_describe_role.py",
+        "unit/node/test_exposure.py",
         "unit/node/test_fast_path.py::test_a_revoked_grant_stops_the_fast_paths_of_writers_and_readers",
         "unit/node/test_fast_path.py::test_grants_are_known_although_a_follower_defers_applying_again",
         "unit/node/test_fetch_stream.py::test_a_withdrawn_grant_fails_only_its_topic",

@@ -30,6 +30,8 @@ _DEFAULTS: Final = {
     "http.hosts": "quorumlog",
     "kafka.listen": "0.0.0.0:9092,0.0.0.0:19092",
     "kafka.auto_create_topics": "true",
+    # The file publishes its ports only on the host's loopback address.
+    "insecure_plaintext": "true",
 }
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 
+from quorumlog.node.config.exposure import INSECURE
 from quorumlog.node.config.settings import SETTINGS, Setting
 from quorumlog.node.service.settings import LIMITS
 from tools.generate import DOCS, CannotGenerate, Files, with_sections
@@ -36,7 +37,7 @@ def files() -> Files:
     for key, setting in SETTINGS.items():
         if key.endswith("listen") and f"`{key}`" not in ports:
             raise CannotGenerate(f"add `{key}` to the table of ports in {PAGE.name}")
-        section = key.rpartition(".")[0]
+        section = "tls" if key == INSECURE else key.rpartition(".")[0]
         rows[_TABLE_OF.get(section, section)].append(_row(setting))
     sections = {name: table(("Key", "Default", "Meaning"), each) for name, each in rows.items()}
     sections["overrides"] = "\n" + "".join(f"- `{key}`\n" for key in LIMITS) + "\n"

@@ -69,7 +69,7 @@ export function topicView(at) {
     shownFor = state;
     browser?.stop();
     browser = topic.may_consume ? new RecordBrowser(topic, at) : null;
-    middle.replaceChildren(heading("Records"), browser?.element ?? empty("To see records, you need the consume role for this topic."));
+    middle.replaceChildren(heading("Records"), browser?.element ?? empty("To see records, you need the consume role for this topic. Without TLS, the node needs the setting http.records."));
   }
 
   return {

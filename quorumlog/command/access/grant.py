@@ -125,7 +125,9 @@ async def add(options: Options) -> int:
 
 @command("rm", "", CONNECTION, aliases=("delete",), example="quorumlog grant rm 83886080")
 @click.argument("grant_id", type=whole(1, 2**63 - 1), metavar="ID")
-@click.option("--last", is_flag=True, help="allow removing the last grant, which turns access control off")
+@click.option(
+    "--last", is_flag=True, help="allow removing the last grant, after which the roles in certificates apply"
+)
 async def remove(options: Options) -> int:
     """Revoke a grant."""
     async with client_of(options) as client:

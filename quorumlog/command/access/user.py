@@ -25,7 +25,9 @@ if TYPE_CHECKING:
 
 _name = click.argument("name", metavar="NAME")
 _expiry = click.option(
-    "--expires-after", metavar="DURATION", help="lifetime of the token, such as 30d (default: no expiry)"
+    "--expires-after",
+    metavar="DURATION",
+    help="lifetime of the token, such as 30d, or never (default: that of the old token, or never)",
 )
 
 
@@ -104,8 +106,8 @@ def token(options: Options) -> int:
 )
 @_name
 def delete(options: Options) -> int:
-    """Delete a user, and close its streams. Its grants are not removed."""
-    code = declined(options, f"deleting {options.name}", f"delete the user {options.name}")
+    """Delete a user, revoke the grants for exactly its name, and close its streams."""
+    code = declined(options, f"deleting {options.name}", f"delete the user {options.name} and its grants")
     return run(_delete, options) if code is None else code
 
 

@@ -81,9 +81,9 @@ def test_a_follower_checks_grants_before_it_forwards(cluster):
 
 def test_the_log_names_the_ports_that_need_no_password(cluster):
     warnings = [each for each in cluster.log_text().splitlines() if "kafka.listener: SASL" in each]
-    assert len(warnings) == (1 if cluster.has_tls else 2)
+    assert len(warnings) == (0 if cluster.has_tls else 1)
     assert cluster.has_tls or all(
-        f"{each}.listen" in warnings[1] for each in ("client", "wire", "http", "peer")
+        f"{each}.listen" in warnings[0] for each in ("client", "wire", "http", "peer")
     )
 
 

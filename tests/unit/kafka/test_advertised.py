@@ -7,7 +7,7 @@ from tests.support.node.config import MINIMAL, load
 
 
 def test_a_wildcard_listener_needs_an_advertised_address(tmp_path):
-    flags = "--kafka-listen", "0.0.0.0:9092"
+    flags = "--kafka-listen", "0.0.0.0:9092", "--insecure-plaintext", "true"
     with pytest.raises(ConfigError, match=r"kafka\.advertised"):
         load(tmp_path, MINIMAL, *flags)
     (endpoint,) = load(

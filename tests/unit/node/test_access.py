@@ -203,8 +203,9 @@ async def test_a_certificate_that_expires_while_connected_ends_with_its_validity
     assert await everything.call(admin, status) is grpc.StatusCode.UNAUTHENTICATED
 
 
-async def test_without_a_table_certificates_say_what_they_may(authority: TestAuthority) -> None:
-    """And one that says nothing may do everything, as the documentation warns."""
+async def test_without_grants_a_certificate_has_only_the_roles_that_it_names(
+    authority: TestAuthority,
+) -> None:
     server = EveryMethod(authority, Grants(None), {"n1"})
     await server.start()
     try:
@@ -218,6 +219,10 @@ async def test_without_a_table_certificates_say_what_they_may(authority: TestAut
         assert await server.call(node, fetch, forwarded) is grpc.StatusCode.OK
         for method in METHODS:
             assert await server.call(authority.client("anybody"), method) is grpc.StatusCode.OK
+            code = await server.call(authority.client("nobody", []), method)
+            assert (code is grpc.StatusCode.OK) == ("stranger" in MATRIX[method]), method
+        code = await server.call(node, produce, ((CALLER, b"nobody"),))
+        assert code is grpc.StatusCode.PERMISSION_DENIED
     finally:
         await server.stop()
 

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from quorumlog.client import AsyncClient, InvalidRequest, PermissionDenied
 from quorumlog.client.base.access import Grant, Rights
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.config.grants import EVERYTHING, pattern
+from quorumlog.node.config.grants import pattern
 from quorumlog.node.http.viewers import UNAUTHENTICATED_CALLER, Viewers
 from quorumlog.node.logs import audit as audit_module
 from quorumlog.node.logs.audit import audit, write_audit_to
@@ -107,9 +107,9 @@ async def test_a_node_that_does_not_know_the_log_s_grants_yet_serves_no_one(
     viewers = Viewers("test", grants, tls=True)
     assert viewers.of("GET /metrics", certificate_of(authority, "ops"), "peer") is UNAUTHENTICATED_CALLER
     monkeypatch.undo()
-    assert grants.of(Identity("ops")) == (EVERYTHING,)
+    assert grants.of(Identity("ops")) == ()
     monkeypatch.setattr(node.engine, "leader_id", None)
-    assert grants.of(Identity("ops")) == (EVERYTHING,), "later ones reach it as entries"
+    assert grants.of(Identity("ops")) == (), "later ones reach it as entries"
 
 
 def test_patterns_are_compared_in_no_time() -> None:
@@ -190,10 +190,47 @@ async def test_the_table_in_a_file_counts_too(
         assert (await root.check_access("produce", client="shop")).allowed
 
 
-async def test_without_tls_no_one_is_asked(start_node: StartNode) -> None:
+async def test_a_certificate_without_a_role_or_a_grant_has_no_access(node, ops, authority):
+    await ops.create_topic("orders")
+    wiki = AsyncClient(node.address, tls=authority.client("wiki", []))  # connect() would need a role
+    try:
+        assert (await wiki.check_access()).roles == ()
+        for call in (wiki.end_offsets, wiki.delete_topic):
+            with pytest.raises(PermissionDenied, match=r"certs client NAME --role.*authorization\.grants"):
+                await call("orders")
+        await ops.grant("ops", ["admin"])
+        await ops.grant("wiki", ["consume"])
+        assert await wiki.end_offsets("orders") == {0: 0}
+    finally:
+        await wiki.close()
+
+
+async def test_without_grants_a_worker_joins_the_queue_of_another_client(node, ops, authority):
+    for name in ("pay", "refund", "dead"):
+        await ops.create_topic(name)
+    await ops.append("refund", b"job")
+    async with ops.queue("pay", group="payer", dead_letters="dead"):
+        pass
+    async with (
+        AsyncClient(node.address, tls=authority.client("worker", ["produce", "consume"])) as worker,
+        worker.queue("refund", group="payer") as queue,
+    ):
+        assert (await queue.next_job()).value == b"job"
+
+
+async def test_a_pattern_that_no_topic_can_match_is_refused(ops):
+    await ops.grant("ops", ["admin"])
+    for change in (ops.grant, ops.set_role):
+        with pytest.raises(InvalidRequest, match=r"topics: expected .* got 'orders/\*'"):
+            await change("shop", ["produce"], topics=["orders/*"])
+
+
+async def test_without_tls_a_grant_is_refused(start_node: StartNode) -> None:
     node = await start_node()
     async with AsyncClient(node.address) as client:
-        await client.grant("ops", ["admin"])
+        with pytest.raises(InvalidRequest, match=r"restrict nobody.*tls\.certificate"):
+            await client.grant("ops", ["admin"])
+        assert await client.list_grants() == ()
         found = await client.check_access("admin", client="anyone")
         assert found.allowed
         assert "TLS is off" in found.reason

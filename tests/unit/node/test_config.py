@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.node.config.node_config import ConfigError, add_flags, build, effective, gather
+from quorumlog.node.config.node_config import ConfigError, add_flags, build, effective, gather, known
 from quorumlog.node.config.parse import Address
 from quorumlog.node.config.settings import SETTINGS
 from tests.support.node.config import MINIMAL, load
@@ -252,6 +252,14 @@ def test_the_effective_settings_are_a_file_again_and_say_where_they_come_from(tm
     assert 'log.segment_bytes = "64MiB"  # default' in shown
     assert "# tls.key is not set" in shown
     assert load(tmp_path, shown) == build(given)
+
+
+def test_a_secret_is_in_no_output_and_no_error(tmp_path: Path) -> None:
+    given = known({"node_id": "n1", "data": "d", "encryption.key_command": "TOKEN=dummy fetch"}, "--set")
+    assert 'encryption.key_command = "(hidden)"  # --set' in effective(given)
+    assert "dummy" not in effective(given) + repr(build(given))
+    with pytest.raises(ConfigError, match=r"key_command: expected text, got '\(hidden\)'"):
+        load(tmp_path, MINIMAL, "--encryption-key-command", "TOKEN=dummy\nfetch")
 
 
 @pytest.mark.parametrize("key", ["zzzz", "log.retention.hours", "log.index.size.max.bytes"])

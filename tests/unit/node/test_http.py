@@ -50,9 +50,7 @@ def test_nothing_is_served_unless_it_is_asked_for(tmp_path: Path) -> None:
 def test_the_advertised_address_is_that_of_the_clients_where_every_interface_is_listened_on(
     tmp_path: Path,
 ) -> None:
-    config = config_for(
-        tmp_path, http__listen="0.0.0.0:9652", client__listen="0.0.0.0:1", client__advertised="n1.example:1"
-    )
+    config = config_for(tmp_path, http__listen="0.0.0.0:9652", client__advertised="n1.example:1")
     assert config.http is not None
     assert config.http.advertised == Address("n1.example", 9652)
     with pytest.raises(ConfigError, match=r"http\.advertised: expected http\.listen to be set as well"):

@@ -60,7 +60,7 @@ async def test_only_listed_origins_and_the_nodes_own_are_served(start_node):
 async def test_a_rebound_name_reaches_no_records_on_a_wildcard_address(start_node, tmp_path, monkeypatch):
     names = {"http__listen": "0.0.0.0:1", "peer__advertised": "n1:2", "http__hosts": "proxy.example"}
     assert Sites(config_for(tmp_path, **names)).allows_host("other.example", shows_records=True)
-    sites = Sites(config_for(tmp_path, **ENABLED | names))
+    sites = Sites(config_for(tmp_path, **ENABLED | names, insecure_plaintext="true"))
     monkeypatch.setattr("quorumlog.node.http.listener.Sites", lambda _: sites)  # the test stays on loopback
     node = await start_node(**ENABLED)
     await node.create("orders")

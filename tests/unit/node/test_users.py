@@ -443,5 +443,45 @@ async def test_a_token_expires_also_on_open_connections(node, ops, alice):
             await producer.send("orders", b"late")
         with pytest.raises(Unauthenticated, match=r"the token of .* has expired"):
             await client.list_topics()
+
+
+async def test_a_new_secret_keeps_the_lifetime_unless_another_is_given(ops):
+    async def days():
+        (user,) = await ops.list_users()
+        return user.expires_ms and round((user.expires_ms - user.changed_ms) / 86_400_000)
+
+    await ops.issue_token("alice", expires_after="30d")
     await ops.issue_token("alice")
-    assert (await ops.list_users())[0].expires_ms == 0
+    assert await days() == 30
+    await ops.set_password("alice", PASSWORD)
+    assert await days() == 30
+    await ops.issue_token("alice", expires_after="7d")
+    assert await days() == 7
+    await ops.issue_token("alice", expires_after="never")
+    await ops.issue_token("alice")
+    assert await days() == 0
+
+
+async def test_a_new_user_inherits_no_grant_of_a_deleted_namesake(ops, alice):
+    await ops.grant("alice", ["admin"], topics=["own"])
+    await ops.grant("ali*", ["redact"])
+    await ops.delete_user("alice")
+    await ops.set_password("alice", PASSWORD)
+    assert (await ops.check_access(client="alice")).roles == ("redact",)
+    assert [grant.clients for grant in await ops.list_grants()] == ["ops", "ali*"]
+
+
+async def test_a_grant_for_a_name_without_a_user_stays_until_such_a_user_is_deleted(ops, alice):
+    await ops.grant("billing", ["consume"])
+    with pytest.raises(InvalidRequest, match="does not exist"):
+        await ops.delete_user("billing")
+    await ops.issue_token("billing")
+    await ops.issue_token("billing")
+    assert (await ops.check_access(client="billing")).roles == ("consume",)
+
+
+async def test_an_administrator_keeps_the_grant_that_it_shares_with_a_user(ops, alice):
+    await ops.issue_token("ops")
+    with pytest.raises(InvalidRequest, match="ask another administrator"):
+        await ops.delete_user("ops")
+    assert (await ops.check_access("admin")).allowed
