@@ -16,8 +16,9 @@ from quorumlog.client.connection.tls import Tls
 from quorumlog.client.grpc.credentials import credentials
 from quorumlog.command.main import main
 from quorumlog.local import authority
+from quorumlog.local.cluster import LocalCertificates
 from quorumlog.node.security.tls import identity_of
-from quorumlog.proto.identity import Identity
+from quorumlog.proto.identity import ROLES, Identity
 
 
 def loaded(file: Path) -> x509.Certificate:
@@ -50,6 +51,20 @@ def test_from_nothing_to_a_node_and_a_client(tmp_path: Path, capsys: pytest.Capt
         certificate.verify_directly_issued_by(loaded(Path(settings["authority"])))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(settings["certificate"], settings["key"])
+
+
+def test_a_clients_certificate_names_all_roles_unless_some_are_chosen(tmp_path: Path) -> None:
+    assert main(["certs", "init", "--cluster", "orders", "-d", str(tmp_path)]) == 0
+    assert main(["certs", "client", "ops", "-d", str(tmp_path)]) == 0
+    assert identity_of("orders", loaded(tmp_path / "client-ops.pem")).roles == set(ROLES)
+
+
+def test_a_local_cluster_replaces_only_a_certificate_without_roles(tmp_path: Path) -> None:
+    certificates = LocalCertificates(tmp_path, "local")
+    authority.Authority(tmp_path).make_client("local", [])
+    replaced = loaded(Path(certificates.client().cert))
+    assert identity_of("local", replaced).roles == set(ROLES)
+    assert loaded(Path(certificates.client().cert)) == replaced
 
 
 def test_only_the_owner_can_read_the_files(tmp_path: Path) -> None:

@@ -32,8 +32,9 @@ def signed(name, key, issuer=None):
     )
     builder = builder.add_extension(x509.BasicConstraints("/" not in name, None), critical=True)
     if "/" in name:
-        uri = x509.UniformResourceIdentifier(f"quorumlog://test/{name}")
-        names = x509.SubjectAlternativeName([uri, x509.IPAddress(ipaddress.ip_address("127.0.0.1"))])
+        paths = [name, "role/admin"] if name.startswith("client/") else [name]
+        uris = [x509.UniformResourceIdentifier(f"quorumlog://test/{path}") for path in paths]
+        names = x509.SubjectAlternativeName([*uris, x509.IPAddress(ipaddress.ip_address("127.0.0.1"))])
         builder = builder.add_extension(names, critical=False)
     return builder.sign(signing_key, hashes.SHA256()), key
 
