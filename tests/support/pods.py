@@ -35,7 +35,9 @@ from tests.support.replica import Replica
 from tests.support.waiting import eventually
 from tests.support.web import fetch
 
-MANIFEST: Final = Path(__file__).resolve().parents[2] / "deploy" / "kubernetes" / "base" / "statefulset.yaml"
+MANIFEST: Final = (
+    Path(__file__).resolve().parents[2] / "deploy" / "kubernetes" / "insecure" / "statefulset.yaml"
+)
 PAGE: Final = DOCS / "operate" / "kubernetes.md"
 NAMESPACE: Final = "default"
 PODS_MAX: Final = 5
@@ -72,6 +74,7 @@ class Pods:
         self._observer = Observer(self.servers)
         self._running: dict[str, Container] = {}
         self.farewells: dict[str, str] = {}  # what the command before its last stop printed, by pod
+        self._replicas = 0
         self._doomed: set[str] = set()  # pods whose volumes go with them
         self._network: Network
         self._free_addresses: Any
@@ -110,6 +113,7 @@ class Pods:
 
     def scale(self, replicas: int) -> None:
         """Start or delete the last pods; volumes stay."""
+        self._replicas = replicas
         wanted = [f"{self.name}-{number}" for number in range(replicas)]
         _at_once(self.end, [pod for pod in self.names if pod not in wanted])
         self.start(*(pod for pod in wanted if pod not in self._running))
@@ -224,10 +228,17 @@ class Pods:
         match words:
             case ["exec", pod, "--", *command]:
                 return self.run(pod, *command)
-            case ["apply", "-k", "deploy/kubernetes/base"]:
+            case ["apply", "-k", "deploy/kubernetes/insecure"]:
                 self.scale(self._set["spec"]["replicas"])
-            case ["rollout", "status", each, "--timeout", _] if each == target:
+            case ["get", each, "-o", "jsonpath={.spec.replicas}"] if each == target:
+                return str(self._replicas)
+            case ["wait", each, "--for", condition, "--timeout", _] if each == target:
+                assert condition == f"jsonpath={{.status.availableReplicas}}={self._replicas}"
+                if len(self.names) < self._replicas:
+                    raise CommandFailed(f"timed out waiting for the condition on {target}")
                 self.wait_until_ready()
+            case ["wait", pod, "--for", "condition=Ready", "--timeout", _]:
+                self.wait_until_ready(pod.removeprefix("pod/"))
             case ["scale", each, "--replicas", count] if each == target:
                 self.scale(int(count))
             case ["delete", "pvc", claim, "--wait=false", "--ignore-not-found"]:  # with its pod

@@ -59,6 +59,8 @@ USER_PROMISES = {
         "system/abuse/test_client_port.py::test_who_has_no_valid_certificate_of_the_cluster_is_refused",
         "system/abuse/test_peer_port.py::test_a_member_cannot_speak_under_another_name",
         "system/abuse/test_peer_port.py::test_only_a_nodes_certificate_gets_past_the_handshake",
+        "system/kubernetes/test_manifests.py::test_only_labelled_pods_are_admitted_*",
+        "system/kubernetes/test_manifests.py::test_the_chart_makes_the_user_choose_tls_or_plaintext",
         "unit/machine/test_kafka_transactions.py::test_another_client_takes_over_a_transactional_id_*",
         "unit/machine/test_transactions.py::test_a_name_belongs_to_the_identity_that_opened_it",
         "unit/node/test_access.py",

@@ -2,8 +2,8 @@
 
     chart/                  the source: edit its templates and values.yaml
     chart/values.schema.json    made from values.yaml: Helm refuses other names
-    base/  base/monitoring/     what Helm makes of the chart without any values
-    tls/   tls/monitoring/      the same with tls.enabled
+    tls/       tls/monitoring/         what Helm makes of the chart with tls.enabled
+    insecure/  insecure/monitoring/    the same with insecurePlaintext
 
 This script knows as much of Helm's templates as the chart needs for these; a test compares the result
 with that of Helm itself.
@@ -24,7 +24,10 @@ from tools.generate import ROOT, Files
 KUBERNETES = ROOT / "deploy" / "kubernetes"
 CHART = KUBERNETES / "chart"
 RELEASE = {"Name": "quorumlog", "Namespace": "default"}
-VARIANTS: Mapping[str, Mapping[str, Any]] = {"base": {}, "tls": {"tls": {"enabled": True}}}
+VARIANTS: Mapping[str, Mapping[str, Any]] = {
+    "insecure": {"insecurePlaintext": True},
+    "tls": {"tls": {"enabled": True}},
+}
 MONITORING = "service-monitor.yaml"  # on its own, since it needs the Prometheus operator
 # Tables in which any name is good.
 OPEN = ("resources",)
@@ -38,7 +41,10 @@ def files() -> Files:
     schema = {"$schema": "https://json-schema.org/draft-07/schema#", **schema_of(values)}
     yield CHART / "values.schema.json", json.dumps(schema, indent=2) + "\n"
     for variant, changed in VARIANTS.items():
-        chosen = {**values, **{name: {**values[name], **change} for name, change in changed.items()}}
+        chosen = values | {
+            name: values[name] | change if isinstance(change, dict) else change
+            for name, change in changed.items()
+        }
         existing = dict.fromkeys((KUBERNETES / variant).rglob("*.yaml"))
         yield from (existing | dict(_base(KUBERNETES / variant, chosen))).items()
 

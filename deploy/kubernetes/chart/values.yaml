@@ -33,6 +33,10 @@ livenessProbe:
 # Put two pods on one host if there is no other. Then both fail with that host.
 shareHosts: false
 
+# Choose either tls.enabled or this. Without TLS, every pod that reaches the nodes has full access, and only a network
+# plugin that enforces NetworkPolicy keeps out the pods without the label RELEASE-client=true.
+insecurePlaintext: false
+
 # Mutual TLS, with certificates from cert-manager and its csi-driver.
 tls:
   enabled: false
@@ -58,7 +62,12 @@ serviceAccount:
   #   eks.amazonaws.com/role-arn: arn:aws:iam::123456789012:role/quorumlog
   annotations: {}
 
-# For the Prometheus operator: scrape the nodes. Their series get the label cluster="NAMESPACE/RELEASE".
+# The label `cluster` of the metrics and alerts. It overrides an external label of that name, so set it if several
+# Kubernetes clusters share one Alertmanager or store. Empty: NAMESPACE/RELEASE.
+clusterLabel: ""
+
+# For the Prometheus operator: scrape the nodes. Prometheus's pods need the label RELEASE-monitoring=true, and so does
+# their namespace if it is another one.
 serviceMonitor:
   enabled: false
   # Those by which your Prometheus selects ServiceMonitors, such as

@@ -11,6 +11,10 @@ spec:
   replicas: 3
   # A new cluster is ready when all its nodes run: none waits for the one before it.
   podManagementPolicy: Parallel
+  # With that policy, RollingUpdate would stop a second pod while one is down. A change therefore restarts no pod:
+  # run the block under "Restart and update" in docs/operate/kubernetes.md.
+  updateStrategy:
+    type: OnDelete
   selector:
     matchLabels:
       app.kubernetes.io/name: quorumlog
@@ -174,14 +178,15 @@ spec:
               csi.cert-manager.io/key-usages: digital signature,server auth,client auth
               csi.cert-manager.io/key-algorithm: ECDSA
               csi.cert-manager.io/fs-group: "9650"
-        # For the CLI in this container. It names no role, so it has full access.
+        # For the CLI in this container. It has all roles until the cluster has grants.
         - name: operator-certificate
           csi:
             driver: csi.cert-manager.io
             readOnly: true
             volumeAttributes:
               csi.cert-manager.io/issuer-name: quorumlog-authority
-              csi.cert-manager.io/uri-sans: quorumlog://quorumlog/client/operator
+              csi.cert-manager.io/uri-sans: >-
+                quorumlog://quorumlog/client/operator,quorumlog://quorumlog/role/produce,quorumlog://quorumlog/role/consume,quorumlog://quorumlog/role/admin,quorumlog://quorumlog/role/redact,quorumlog://quorumlog/role/describe
               csi.cert-manager.io/key-usages: digital signature,client auth
               csi.cert-manager.io/key-algorithm: ECDSA
               csi.cert-manager.io/fs-group: "9650"

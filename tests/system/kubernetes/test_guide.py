@@ -19,7 +19,11 @@ pytestmark = [
     pytest.mark.long,
 ]
 
-READY = "kubectl rollout status statefulset/quorumlog --timeout 180s"
+READY = (
+    "kubectl wait statefulset/quorumlog --timeout 180s --for "
+    '"jsonpath={.status.availableReplicas}='
+    "$(kubectl get statefulset/quorumlog -o 'jsonpath={.spec.replicas}')\""
+)
 
 
 @pytest.fixture
@@ -44,7 +48,7 @@ def kubernetes(image: str, tmp_path: Path, request: pytest.FixtureRequest) -> It
 
 def test_the_chart_and_the_page_do_what_they_say(kubernetes: Kubernetes, image: str) -> None:
     chart = TOP / "deploy" / "kubernetes" / "chart"
-    values = f"image={image},shareHosts=true,resources.requests.cpu=50m"
+    values = f"insecurePlaintext=true,image={image},shareHosts=true,resources.requests.cpu=50m"
     kubernetes.run(f"helm install quorumlog {chart} --set {values} && {READY}")
     # By the service's name, from a pod.
     command = "kubectl exec quorumlog-0 -- quorumlog {} --servers quorumlog:9650"

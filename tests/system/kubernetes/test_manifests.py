@@ -60,10 +60,10 @@ def written(directory: Path) -> list[Document]:
     return ordered(document for file in files for document in yaml.safe_load_all(file.read_text()))
 
 
-def rendered(helm: str, tmp_path: Path, values: object = None, release: str = "quorumlog") -> list[Document]:
-    """Return what Helm makes of the chart."""
+def rendered(helm: str, tmp_path: Path, values: Any = None, release: str = "quorumlog") -> list[Document]:
+    """Return what Helm makes of the chart, without TLS unless `values` choose otherwise."""
     file = tmp_path / "values.yaml"
-    file.write_text(yaml.safe_dump(values or {}))
+    file.write_text(yaml.safe_dump({"insecurePlaintext": True} | (values or {})))
     command = [helm, "template", release, str(CHART), "--namespace", "default", "--values", str(file)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
@@ -82,13 +82,18 @@ def check(documents: Iterable[Document]) -> None:
                 kubernetes_validate.validate(dict(document), version, strict=True)
 
 
-@pytest.mark.parametrize("variant", ["base", "tls"])
+@pytest.mark.parametrize("variant", ["insecure", "tls"])
 def test_the_bases_are_what_helm_makes_of_the_chart(helm: str, tmp_path: Path, variant: str) -> None:
-    values = {"tls": {"enabled": variant == "tls"}, "serviceMonitor": {"enabled": True}}
+    has_tls = variant == "tls"
+    values = {
+        "tls": {"enabled": has_tls},
+        "insecurePlaintext": not has_tls,
+        "serviceMonitor": {"enabled": True},
+    }
     assert rendered(helm, tmp_path, values) == written(KUBERNETES / variant)
 
 
-@pytest.mark.parametrize("variant", ["base", "tls", "base/monitoring", "tls/monitoring"])
+@pytest.mark.parametrize("variant", ["insecure", "tls", "insecure/monitoring", "tls/monitoring"])
 def test_kustomize_builds_what_fits_the_schemas(kubectl: str, variant: str) -> None:
     command = [kubectl, "kustomize", str(KUBERNETES / variant)]
     text = subprocess.run(command, capture_output=True, text=True, check=True).stdout
@@ -134,7 +139,7 @@ def test_numbers_the_login_port_and_a_full_disk(helm: str, tmp_path: Path) -> No
     assert container["readinessProbe"]["httpGet"]["path"] == "/readyz?exclude=disk_space"
 
 
-@pytest.mark.parametrize("variant", ["base", "tls"])
+@pytest.mark.parametrize("variant", ["insecure", "tls"])
 def test_a_frozen_node_is_killed_within_15_seconds(variant: str) -> None:
     (pods,) = (each for each in written(KUBERNETES / variant) if each["kind"] == "StatefulSet")
     (container,) = pods["spec"]["template"]["spec"]["containers"]
@@ -186,6 +191,46 @@ def test_the_chart_labels_its_targets_and_installs_the_rules_for_them(helm: str,
     assert kinds["PrometheusRule"]["metadata"]["labels"]["role"] == "alerts"
 
 
+@pytest.mark.quick
+def test_the_cluster_label_can_be_set(helm: str, tmp_path: Path) -> None:
+    kinds = {
+        each["kind"]: each for each in rendered(helm, tmp_path, EVERYTHING | {"clusterLabel": "eu/prod"})
+    }
+    (endpoint,) = kinds["ServiceMonitor"]["spec"]["endpoints"]
+    assert {"action": "replace", "targetLabel": "cluster", "replacement": "eu/prod"} in endpoint[
+        "relabelings"
+    ]
+    assert kinds["PrometheusRule"]["spec"] == yaml.safe_load(rule_file(cluster="eu/prod"))
+
+
+@pytest.mark.quick
+def test_the_chart_makes_the_user_choose_tls_or_plaintext(helm: str) -> None:
+    done = subprocess.run([helm, "template", "q", str(CHART)], capture_output=True, text=True, check=False)
+    assert done.returncode != 0
+    assert "tls.enabled=true" in done.stderr
+    assert "insecurePlaintext=true" in done.stderr
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("variant", ["insecure", "tls"])
+def test_only_labelled_pods_are_admitted_and_no_change_restarts_a_pod(variant: str) -> None:
+    documents = written(KUBERNETES / variant)
+    specs = {each["kind"]: each["spec"] for each in documents}
+    ports_by_label: dict[str, list[str] | None] = {}
+    for rule in specs["NetworkPolicy"]["ingress"]:
+        for source in rule["from"]:
+            assert source.get("namespaceSelector", source["podSelector"]) == source["podSelector"]
+            label = max(source["podSelector"]["matchLabels"])
+            ports_by_label[label] = [each["port"] for each in rule["ports"]] if "ports" in rule else None
+    assert ports_by_label == {
+        "quorumlog-client": ["grpc", "http", "wire"],
+        "quorumlog-monitoring": ["http"],
+        "app.kubernetes.io/name": None,
+    }
+    assert specs["StatefulSet"]["updateStrategy"] == {"type": "OnDelete"}
+    assert ("INSECURE_PLAINTEXT" in yaml.safe_dump_all(documents)) == (variant == "insecure")
+
+
 @pytest.mark.parametrize("values", [{}, {"prometheusRule": None}], ids=["default", "of an earlier release"])
 def test_the_rules_are_optional(helm: str, tmp_path: Path, values: object) -> None:
     assert "PrometheusRule" not in {each["kind"] for each in rendered(helm, tmp_path, values)}
@@ -193,8 +238,9 @@ def test_the_rules_are_optional(helm: str, tmp_path: Path, values: object) -> No
 
 @pytest.mark.quick
 def test_helm_finds_no_fault_and_refuses_unknown_values(helm: str) -> None:
-    subprocess.run([helm, "lint", "--strict", str(CHART)], check=True, capture_output=True)
-    command = [helm, "template", "quorumlog", str(CHART), "--set", "storage.sise=1Gi"]
+    chart = [str(CHART), "--set", "tls.enabled=true"]
+    subprocess.run([helm, "lint", "--strict", *chart], check=True, capture_output=True)
+    command = [helm, "template", "quorumlog", *chart, "--set", "storage.sise=1Gi"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode != 0
     assert "sise" in done.stderr

@@ -90,6 +90,25 @@ def test_a_leader_that_moves_hands_over_and_is_found_at_its_new_address(pods: Po
         check_replica(pods.replica(pod), "moved", promised)
 
 
+@pytest.mark.long
+@pytest.mark.usefixtures("three_pods")
+def test_a_restart_fails_no_write_and_stops_no_pod_while_one_is_down(pods: Pods, shell: Shell) -> None:
+    pods.replica("quorumlog-0").create_topic("restarted")
+    pods.end("quorumlog-1")
+    pods.farewells.clear()
+    with pytest.raises(Differs, match="timed out waiting"):
+        run_section("Restart and update", shell)
+    assert not pods.farewells
+    pods.start("quorumlog-1")
+    with Load("load", [pods.servers[pod] for pod in FIRST], "restarted") as load:
+        load.wait_for_more()
+        run_section("Restart and update", shell)
+        assert list(pods.farewells) == FIRST
+        promised = load.finish()
+    for pod in FIRST:
+        check_replica(pods.replica(pod), "restarted", promised)
+
+
 def test_the_certificates_that_volumes_ask_for_let_nodes_and_people_in(
     docker_engine: docker.DockerClient, image: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:

@@ -86,7 +86,7 @@ def kustomized(variant: str, nodes: NodeCluster, namespace: str) -> Watched:
 
 def chart(nodes: NodeCluster, namespace: str) -> Watched:
     command = [program("helm"), "template", "quorumlog", DEPLOY / "kubernetes" / "chart", "-n", namespace]
-    command += ["--set", "serviceMonitor.enabled=true,prometheusRule.enabled=true"]
+    command += ["--set", "insecurePlaintext=true,serviceMonitor.enabled=true,prometheusRule.enabled=true"]
     manifests = subprocess.run(command, capture_output=True, text=True, check=True).stdout
     return operator_job(manifests, nodes, namespace)
 
@@ -94,7 +94,7 @@ def chart(nodes: NodeCluster, namespace: str) -> Watched:
 WAYS = {
     "generated": generated,
     "compose": compose,
-    "base": partial(kustomized, "base"),
+    "insecure": partial(kustomized, "insecure"),
     "tls": partial(kustomized, "tls"),
     "chart": chart,
 }

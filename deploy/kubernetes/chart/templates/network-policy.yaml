@@ -1,4 +1,4 @@
-# Only nodes of this cluster reach the peer port.
+# Admits only labelled pods. A pod in another namespace needs the label on that namespace, too.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -23,9 +23,30 @@ spec:
         {{- if include "quorumlog.loginPort" . }}
         - port: login
         {{- end }}
-    - ports:
-        - port: peers
       from:
+        - podSelector:
+            matchLabels:
+              {{ .Release.Name }}-client: "true"
+        - namespaceSelector:
+            matchLabels:
+              {{ .Release.Name }}-client: "true"
+          podSelector:
+            matchLabels:
+              {{ .Release.Name }}-client: "true"
+    - ports:
+        - port: http
+      from:
+        - podSelector:
+            matchLabels:
+              {{ .Release.Name }}-monitoring: "true"
+        - namespaceSelector:
+            matchLabels:
+              {{ .Release.Name }}-monitoring: "true"
+          podSelector:
+            matchLabels:
+              {{ .Release.Name }}-monitoring: "true"
+    # The nodes reach each other on all ports. No other pod reaches the peer port.
+    - from:
         - podSelector:
             matchLabels:
               app.kubernetes.io/name: quorumlog

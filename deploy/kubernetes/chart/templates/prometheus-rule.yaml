@@ -11,5 +11,5 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- .Files.Get "quorumlog.rules.yml" | replace "NAMESPACE/RELEASE" (printf "%s/%s" .Release.Namespace .Release.Name) | nindent 2 }}
+  {{- .Files.Get "quorumlog.rules.yml" | replace "NAMESPACE/RELEASE" (.Values.clusterLabel | default (printf "%s/%s" .Release.Namespace .Release.Name)) | nindent 2 }}
 {{- end }}

@@ -20,16 +20,20 @@ spec:
     - port: http
       path: /metrics
       interval: 15s
-      # The labels that the alerts and dashboards select. The cluster is NAMESPACE/RELEASE, because two releases may
-      # give their clusters the same name. The instance is the node id.
+      # The labels that the alerts and dashboards select. By default the cluster is NAMESPACE/RELEASE, because two
+      # releases may give their clusters the same name. The instance is the node id.
       relabelings:
         - action: replace
           targetLabel: job
           replacement: quorumlog
         - action: replace
           targetLabel: cluster
+          {{- if .Values.clusterLabel }}
+          replacement: {{ .Values.clusterLabel | quote }}
+          {{- else }}
           sourceLabels: [__meta_kubernetes_namespace, __meta_kubernetes_service_label_app_kubernetes_io_instance]
           separator: /
+          {{- end }}
         - action: replace
           targetLabel: instance
           sourceLabels: [__meta_kubernetes_pod_name]
@@ -64,7 +68,7 @@ spec:
   commonName: monitoring
   uris:
     - quorumlog://{{ .Values.cluster }}/client/monitoring
-    - quorumlog://{{ .Values.cluster }}/role/consume
+    - quorumlog://{{ .Values.cluster }}/role/describe
   usages: [digital signature, client auth]
   privateKey:
     algorithm: ECDSA

@@ -1,3 +1,8 @@
+{{- if not .Values.tls.enabled }}
+{{- if not .Values.insecurePlaintext }}
+{{- fail "choose --set tls.enabled=true, or --set insecurePlaintext=true, which gives full access to every pod that reaches the nodes" }}
+{{- end }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -10,6 +15,10 @@ spec:
   replicas: {{ .Values.replicas }}
   # A new cluster is ready when all its nodes run: none waits for the one before it.
   podManagementPolicy: Parallel
+  # With that policy, RollingUpdate would stop a second pod while one is down. A change therefore restarts no pod:
+  # run the block under "Restart and update" in docs/operate/kubernetes.md.
+  updateStrategy:
+    type: OnDelete
   selector:
     matchLabels:
       app.kubernetes.io/name: quorumlog
@@ -114,6 +123,10 @@ spec:
             - name: QUORUMLOG_LOGIN__ADVERTISED
               value: $(QUORUMLOG_NODE_ID).{{ .Release.Name }}-headless.$(POD_NAMESPACE).svc:{{ include "quorumlog.loginPort" . }}
             {{- end }}
+            {{- end }}
+            {{- if .Values.insecurePlaintext }}
+            - name: QUORUMLOG_INSECURE_PLAINTEXT
+              value: "true"
             {{- end }}
             {{- if .Values.tls.enabled }}
             - name: QUORUMLOG_TLS__CERTIFICATE
@@ -243,7 +256,7 @@ spec:
               csi.cert-manager.io/key-usages: digital signature,server auth,client auth
               csi.cert-manager.io/key-algorithm: ECDSA
               csi.cert-manager.io/fs-group: "9650"
-        # For the CLI in this container. It names no role, so it has full access.
+        # For the CLI in this container. It has all roles until the cluster has grants.
         - name: operator-certificate
           csi:
             driver: csi.cert-manager.io
@@ -254,7 +267,8 @@ spec:
               {{- else }}
               csi.cert-manager.io/issuer-name: {{ .Release.Name }}-authority
               {{- end }}
-              csi.cert-manager.io/uri-sans: quorumlog://{{ .Values.cluster }}/client/operator
+              csi.cert-manager.io/uri-sans: >-
+                quorumlog://{{ .Values.cluster }}/client/operator,quorumlog://{{ .Values.cluster }}/role/produce,quorumlog://{{ .Values.cluster }}/role/consume,quorumlog://{{ .Values.cluster }}/role/admin,quorumlog://{{ .Values.cluster }}/role/redact,quorumlog://{{ .Values.cluster }}/role/describe
               csi.cert-manager.io/key-usages: digital signature,client auth
               csi.cert-manager.io/key-algorithm: ECDSA
               csi.cert-manager.io/fs-group: "9650"

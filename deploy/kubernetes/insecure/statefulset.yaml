@@ -11,6 +11,10 @@ spec:
   replicas: 3
   # A new cluster is ready when all its nodes run: none waits for the one before it.
   podManagementPolicy: Parallel
+  # With that policy, RollingUpdate would stop a second pod while one is down. A change therefore restarts no pod:
+  # run the block under "Restart and update" in docs/operate/kubernetes.md.
+  updateStrategy:
+    type: OnDelete
   selector:
     matchLabels:
       app.kubernetes.io/name: quorumlog
@@ -75,6 +79,8 @@ spec:
               value: 0.0.0.0:9652
             - name: QUORUMLOG_WIRE__LISTEN
               value: 0.0.0.0:9653
+            - name: QUORUMLOG_INSECURE_PLAINTEXT
+              value: "true"
             # For the CLI in this container: kubectl exec quorumlog-0 -- quorumlog cluster status
             - name: QUORUMLOG_SERVERS
               value: localhost:9650

@@ -17,8 +17,8 @@ spec:
     - port: http
       path: /metrics
       interval: 15s
-      # The labels that the alerts and dashboards select. The cluster is NAMESPACE/RELEASE, because two releases may
-      # give their clusters the same name. The instance is the node id.
+      # The labels that the alerts and dashboards select. By default the cluster is NAMESPACE/RELEASE, because two
+      # releases may give their clusters the same name. The instance is the node id.
       relabelings:
         - action: replace
           targetLabel: job
