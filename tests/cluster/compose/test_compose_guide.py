@@ -3,6 +3,7 @@
 import os
 import re
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
@@ -53,8 +54,9 @@ def repository(compose, image, first_image, tmp_path):
 
 @pytest.fixture
 def shop(compose, image, old_image, tmp_path):
-    """A repository that starts on the last release."""
+    """A repository that starts on the last release, with that release's compose file."""
     with repository(compose, image, old_image, tmp_path) as shop:
+        shop.run(f"git -C {TOP} show {COMMITS[-1]}:quorumlog/testing/compose.yaml > quorumlog.yaml")
         yield shop
 
 
@@ -79,8 +81,15 @@ def test_a_cluster_is_upgraded_repaired_and_restored(shop, old_image):
         producer.send("orders", b"old")
         assert __version__ not in {node.version for node in client.status().nodes}
 
+        shop.run("cp ../quorumlog/quorumlog/testing/compose.yaml quorumlog.yaml")
         shop.run("echo QUORUMLOG_HTTP__RECORDS=true >> .env")
-        shop.run(shop.block("check-stop"))
+        client.create_topic("load")
+        with ThreadPoolExecutor(1) as pool:
+            upgrade, offsets = pool.submit(shop.run, shop.block("check-stop")), []
+            while not upgrade.done():
+                offsets.append(producer.send("load", b"during the upgrade").offset)
+            upgrade.result()
+        assert offsets == list(range(client.end_offsets("load")[0]))
         assert old_image not in shop.run("docker compose config --images")
         shop.run("curl --fail localhost:$QUORUMLOG_HTTP_PORT_N1/v1/topics/orders/records")
         producer.send("orders", b"new")
