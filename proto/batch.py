@@ -29,6 +29,7 @@ from quorumlog.proto.checksum import Buffer, crc32c
 from quorumlog.proto.codec import BadBody, check_lz4_frame, compress, decompress
 from quorumlog.proto.kafka import records as kafka
 from quorumlog.proto.kafka.compression import has_all_codecs
+from quorumlog.proto.null_header import NULL_HEADER_VALUE
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, RECORD_BYTES_MAX
 
 # The values of BatchHeader.encoding.
@@ -333,9 +334,15 @@ def columns_body(
     if timestamps_ms.count(first) < count:
         body.timestamp_deltas.extend([each - first for each in timestamps_ms])
     for position, pairs in headers.items():
-        names, contents = zip(*pairs, strict=True)
-        body.headers.add(position=position, names=names, values=contents)
+        _add_headers(body, position, pairs)
     return body
+
+
+def _add_headers(body: batch_pb2.BatchBody, position: int, pairs: Iterable[Header]) -> None:
+    names, contents = zip(*pairs)  # noqa: B905 - they are pairs
+    added = body.headers.add(position=position, names=names, values=contents)
+    if b"" in contents:
+        added.null_values.extend([at for at, each in enumerate(contents) if each is NULL_HEADER_VALUE])
 
 
 def encode_record(
@@ -353,8 +360,7 @@ def encode_record(
     if key is not None:
         body.keys.append(key)
     if headers:
-        names, contents = zip(*headers)  # noqa: B905 - they are pairs
-        body.headers.add(names=names, values=contents)
+        _add_headers(body, 0, headers)
     return seal(body, 1, timestamp_ms, timestamp_ms, codec, BATCH_BYTES_MAX)
 
 
@@ -496,8 +502,7 @@ def body_of(
         kept.timestamp_deltas.extend([found.timestamp_deltas[each] for each in positions])
     for number, position in enumerate(positions if found.headers else ()):
         if position in found.headers:
-            names, contents = zip(*found.headers[position], strict=True)
-            kept.headers.add(position=number, names=names, values=contents)
+            _add_headers(kept, number, found.headers[position])
     if is_filtered:
         kept.offset_deltas.extend([found.offset_deltas[each] - base_delta for each in positions])
     return kept
@@ -677,7 +682,10 @@ def decode_headers(
             raise BadBatch(f"headers of record {each.position}: {count} names but {len(values)} values")
         if (count_max := count_max - count) < 0:
             raise BatchTooLarge("headers: the records have too many to be decoded together")
-        decoded.append(tuple(zip(names[:], values[:])))  # noqa: B905 - `strict` costs a quarter more
+        contents = values[:]
+        if b"" in contents and (nulls := set(each.null_values)):
+            contents = [x or (NULL_HEADER_VALUE if at in nulls else x) for at, x in enumerate(contents)]
+        decoded.append(tuple(zip(names[:], contents)))  # noqa: B905 - `strict` costs a quarter more
     return decoded
 
 

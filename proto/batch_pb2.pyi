@@ -79,11 +79,13 @@ class BatchParts(_message.Message):
     def __init__(self, offset_steps: _Optional[_Iterable[int]] = ..., spans: _Optional[_Iterable[int]] = ..., append_time_steps: _Optional[_Iterable[int]] = ..., raft_index_steps: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class RecordHeaders(_message.Message):
-    __slots__ = ("position", "names", "values")
+    __slots__ = ("position", "names", "values", "null_values")
     POSITION_FIELD_NUMBER: _ClassVar[int]
     NAMES_FIELD_NUMBER: _ClassVar[int]
     VALUES_FIELD_NUMBER: _ClassVar[int]
+    NULL_VALUES_FIELD_NUMBER: _ClassVar[int]
     position: int
     names: _containers.RepeatedScalarFieldContainer[str]
     values: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, position: _Optional[int] = ..., names: _Optional[_Iterable[str]] = ..., values: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    null_values: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, position: _Optional[int] = ..., names: _Optional[_Iterable[str]] = ..., values: _Optional[_Iterable[bytes]] = ..., null_values: _Optional[_Iterable[int]] = ...) -> None: ...

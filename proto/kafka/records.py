@@ -21,6 +21,7 @@ from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.codec import BadBody, has_lz4_block_checksums, plain_lz4_frame
 from quorumlog.proto.encode import varint
 from quorumlog.proto.kafka import compression
+from quorumlog.proto.null_header import NULL_HEADER_VALUE
 from quorumlog.proto.protocol import MIB
 
 MAGIC: Final = 2
@@ -65,7 +66,7 @@ class Records:
     values: list[bytes | None] = field(default_factory=list)
     timestamp_deltas: list[int] = field(default_factory=list)
     offset_deltas: list[int] = field(default_factory=list)
-    # By position. A null value becomes b"", and invalid UTF-8 in a name is replaced.
+    # By position. A null value becomes NULL_HEADER_VALUE, and invalid UTF-8 in a name is replaced.
     headers: dict[int, tuple[tuple[str, bytes], ...]] = field(default_factory=dict)
 
 
@@ -181,7 +182,9 @@ def _read_headers(data: bytes, at: int, count: int) -> tuple[tuple[tuple[str, by
     for _ in range(count):
         name, at = _sized(data, at)
         value, at = _sized(data, at)
-        headers.append(((name or b"").decode(errors="replace"), value or b""))
+        headers.append(
+            ((name or b"").decode(errors="replace"), NULL_HEADER_VALUE if value is None else value)
+        )
     return tuple(headers), at
 
 
@@ -237,7 +240,8 @@ def encode_record(
     parts.append(varint(len(headers) << 1))
     for name, content in headers:
         encoded = name.encode()
-        parts += varint(len(encoded) << 1), encoded, varint(len(content) << 1), content
+        parts += varint(len(encoded) << 1), encoded
+        parts += (_NULL,) if content is NULL_HEADER_VALUE else (varint(len(content) << 1), content)
     record = b"".join(parts)
     return varint(len(record) << 1) + record
 

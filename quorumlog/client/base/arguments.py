@@ -18,6 +18,7 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
 from quorumlog.client.base.errors import InvalidName, InvalidRequest, RecordTooLarge, WrongType
+from quorumlog.proto.null_header import NULL_HEADER_VALUE
 from quorumlog.proto.protocol import MESSAGE_BYTES_MAX, RECORD_BYTES_MAX
 from quorumlog.proto.units import DURATION, duration_us
 
@@ -206,6 +207,8 @@ def _header(pair: object) -> tuple[str, bytes]:
     name, value = pair
     if not isinstance(name, str) or not isinstance(value, bytes | bytearray | memoryview):
         raise WrongType(f"headers: expected (str, bytes), got {shown(pair)}")
+    if value is NULL_HEADER_VALUE:
+        return _utf8("headers", name), NULL_HEADER_VALUE
     return _utf8("headers", name), value if type(value) is bytes else memoryview(value).tobytes()
 
 

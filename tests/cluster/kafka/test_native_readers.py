@@ -1,6 +1,7 @@
 """Native clients, those of the releases too, on topics with Kafka batches."""
 
 import json
+from itertools import pairwise
 from urllib.request import urlopen
 
 import pytest
@@ -9,11 +10,12 @@ from confluent_kafka import Consumer, Producer
 import quorumlog
 from quorumlog.backup.target import DirectoryTarget
 from quorumlog.backup.topic_restorer import TopicRestorer
+from quorumlog.command.main import main
 from quorumlog.proto.dead_letters import UNREAD_HEADER
 from tests.compat.previous.build import CHECKOUT, released_build
 from tests.support.backups import back_up, silent
 from tests.support.kafka.native_readers import COMMAND, PROGRAM, WAIT_S
-from tests.support.kafka.wire import Wire, batch
+from tests.support.kafka.wire import Record, Wire, batch, records_of
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 
@@ -85,6 +87,24 @@ async def test_one_topic_is_restored_with_a_kafka_record_above_the_default_limit
         assert await TopicRestorer(log, silent).restore(backup, target, topic, topic, resumes=False) == 1
         async with log.consumer(topic, end="latest") as restored:
             assert [each.value async for each in restored] == [value]
+
+
+@pytest.mark.parametrize("way", ["copy", "restore", "copy of a copy"])
+def test_a_null_header_value_stays_null_and_an_empty_one_empty(quorumlog_kafka, tmp_path, way):
+    topic, servers = quorumlog_kafka.topic(), quorumlog_kafka.servers
+    headers = ("null", None), ("empty", b""), ("full", b"1")
+    with Wire(quorumlog_kafka.bootstrap_servers) as wire:
+        for _ in range(3):
+            wire.produce(topic, batch(*[Record(b"v", headers=headers)] * 2))
+        if way == "restore":
+            assert main(["backup", "create", str(tmp_path), "-s", servers]) == 0
+            assert main(["restore", str(tmp_path), "--topic", topic, "--as", "again", "-s", servers]) == 0
+        else:
+            names = [topic, "again"] if way == "copy" else [topic, "between", "again"]
+            for source, target in pairwise(names):
+                assert main(["copy", servers, source, "--as", target, "-s", servers]) == 0
+        quorumlog_kafka.client().redact("again", 0, 1)  # that rewrites a batch
+        assert [each.headers for each in records_of(wire.fetch("again"))] == [headers] * 5
 
 
 def test_the_record_browser_shows_a_kafka_record_with_its_codec(quorumlog_kafka):
