@@ -9,12 +9,9 @@ tombstone. For dataclasses, pydantic and msgspec, use ModelSerializer and ModelD
 from __future__ import annotations
 
 import json
-import logging
 import re
 from collections.abc import Callable
 from typing import Any, Final
-
-log = logging.getLogger("quorumlog.client")
 
 _STRING_OR_NAN: Final = r'("(?:[^"\\]++|\\.)*+")|NaN|-?Infinity'
 
@@ -22,11 +19,8 @@ _STRING_OR_NAN: Final = r'("(?:[^"\\]++|\\.)*+")|NaN|-?Infinity'
 class JsonSerializer:
     """Encodes a value as compact UTF-8 JSON. `default` has the same meaning as in json.dumps().
 
-    NaN and infinity are written as `NaN` and `Infinity`, which strict JSON parsers reject; the first one in a
-    process logs a warning. `nan_as_null=True` writes null for both.
+    JSON has no NaN or infinity, so they are refused. `nan_as_null=True` writes null for them instead.
     """
-
-    _has_warned = False
 
     def __init__(self, default: Callable[[Any], Any] | None = None, *, nan_as_null: bool = False) -> None:
         self._nan_as_null = nan_as_null
@@ -36,18 +30,23 @@ class JsonSerializer:
     def __call__(self, value: Any) -> bytes:
         """Encode a value as JSON bytes. Raises TypeError or ValueError if it cannot be encoded."""
         text = self._encode(value)
-        # Not allow_nan=False and a second attempt: that would call `default` twice.
-        if "NaN" in text or "Infinity" in text:
-            if self._nan_as_null:
-                text = _with_nulls(text)
-            elif not JsonSerializer._has_warned and _with_nulls(text) != text:
-                JsonSerializer._has_warned = True
-                # Not warnings.warn(): under `-W error` the record would no longer be sent.
-                log.warning("NaN or Infinity is not valid JSON; JsonSerializer(nan_as_null=True) writes null")
+        # Not allow_nan=False: its error cannot be told from one of `default`, and does not say what to do.
+        if ("NaN" in text or "Infinity" in text) and (valid := with_nulls(text)) != text:
+            if not self._nan_as_null:
+                raise not_finite(type(self).__name__)
+            text = valid
         return text.encode()
 
 
-def _with_nulls(text: str) -> str:
+def not_finite(serializer: str) -> ValueError:
+    """Return the error for a value that has NaN or an infinity."""
+    return ValueError(
+        f"JSON has no NaN or infinity; replace it, or pass nan_as_null=True to {serializer} to write null"
+    )
+
+
+def with_nulls(text: str) -> str:
+    """Replace NaN and the infinities in JSON text with null."""
     return re.sub(_STRING_OR_NAN, lambda found: found[1] or "null", text)
 
 

@@ -14,7 +14,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 import quorumlog
-from quorumlog.client import errors
+from quorumlog.client import JsonSerializer, errors
 from tests.support.docs.pages import DOCS
 from tests.support.seeds import seed_for
 
@@ -46,7 +46,7 @@ def topic(log):
 
 def write(log, topic, frame):
     """Return the JSON of the column x."""
-    with log.producer() as producer:
+    with log.producer(value_serializer=JsonSerializer(nan_as_null=True)) as producer:
         first = producer.send_frame(topic, frame, binary="base64")[0].offset
     with log.consumer(topic, start=first, end="latest") as consumer:
         return [json.loads(each.value, parse_float=Decimal)["x"] for each in consumer]

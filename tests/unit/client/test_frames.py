@@ -122,7 +122,6 @@ def test_values_are_exact_json(stored, pa):
         ),
     ]
     converted = [
-        ([[nan]], None, [[None]]),
         ([-1], pa.timestamp("ns"), ["1969-12-31T23:59:59.999999999"]),
         ([1], pa.timestamp("s", "Asia/Tokyo"), ["1970-01-01T00:00:01Z"]),
         ([1], pa.date32(), ["1970-01-02"]),
@@ -137,6 +136,22 @@ def test_values_are_exact_json(stored, pa):
     decimals = [Decimal("12345678901234567890.0123456789"), Decimal(0), Decimal("-1e-10")]
     records = stored(pa.table({"a": decimals}))
     assert [json.loads(each.value, parse_float=Decimal)["a"] for each in records] == decimals
+
+
+def test_nan_is_refused_unless_it_means_null(path, pa, pd):
+    floats = pa.array([1.5, nan])
+    frames = [pa.table({"x": each}) for each in (floats, floats.dictionary_encode(), [[1.5], [nan]])]
+    with quorumlog.open(path) as log:
+        log.create_topic("t")
+        with log.producer() as producer:
+            for frame in frames:
+                with pytest.raises(errors.InvalidRequest, match=r"column 'x'.*nan_as_null=True"):
+                    producer.send_frame("t", frame)
+            producer.send_frame("t", pd.DataFrame({"x": [1.5, nan]}))
+        with log.producer(value_serializer=JsonSerializer(nan_as_null=True)) as producer:
+            producer.send_frame("t", frames[0])
+        with log.consumer("t", end="latest") as consumer:
+            assert [json.loads(each.value)["x"] for each in consumer] == [1.5, None] * 2
 
 
 def test_a_named_index_is_a_column(stored, pd):

@@ -1,4 +1,4 @@
-"""What the serializers write for NaN and infinity."""
+"""JSON has no NaN or infinity, so the serializers refuse them unless they may write null."""
 
 from dataclasses import dataclass
 from math import inf, nan
@@ -6,16 +6,16 @@ from math import inf, nan
 import pytest
 
 from quorumlog.client import JsonSerializer, ModelSerializer
-from tests.support.waiting import eventually
 
 
-def test_nan_is_written_as_released_with_one_warning(caplog, monkeypatch):
-    monkeypatch.setattr(JsonSerializer, "_has_warned", False)
-    assert JsonSerializer()(["NaN"]) == b'["NaN"]'
-    assert not JsonSerializer._has_warned
-    for _ in range(2):
-        assert JsonSerializer(default=list)([iter([1]), nan, -inf]) == b"[[1],NaN,-Infinity]"
-    eventually(lambda: caplog.text.count("nan_as_null") == 1)
+@pytest.mark.parametrize("number", [nan, inf, -inf])
+def test_a_number_that_json_lacks_is_refused(number):
+    with pytest.raises(ValueError, match="nan_as_null=True"):
+        JsonSerializer(default=list)({"prices": iter([1, number])})
+
+
+def test_the_same_words_in_a_string_are_written():
+    assert JsonSerializer()(["NaN", '"-Infinity']) == rb'["NaN","\"-Infinity"]'
 
 
 def test_an_option_writes_null_and_leaves_strings_alone():
@@ -24,12 +24,22 @@ def test_an_option_writes_null_and_leaves_strings_alone():
 
 
 @pytest.mark.slow
-def test_models_write_null():
+def test_models_follow_the_same_rule():
     import pydantic
 
     @dataclass
     class Plain:
-        price: float
+        prices: list[float | None]
 
-    for model in Plain, pydantic.create_model("Checked", price=(float, ...)):
-        assert ModelSerializer(model)(model(price=nan)) == b'{"price":null}'
+    def checked(writes):
+        config = {"ser_json_inf_nan": writes}
+        return pydantic.create_model("Checked", __config__=config, prices=(list[float | None], ...))
+
+    for model in Plain, checked("null"), checked("constants"):
+        assert ModelSerializer(model)(model(prices=[None, 1.5])) == b'{"prices":[null,1.5]}'
+        for number in nan, -inf:
+            assert ModelSerializer(model, nan_as_null=True)(model(prices=[number])) == b'{"prices":[null]}'
+            with pytest.raises(ValueError, match="nan_as_null=True"):
+                ModelSerializer(model)(model(prices=[number]))
+    model = checked("strings")
+    assert ModelSerializer(model)(model(prices=[None, nan])) == b'{"prices":[null,"NaN"]}'

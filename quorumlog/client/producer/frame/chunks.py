@@ -9,12 +9,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorumlog.client.base.errors import InvalidRequest, WrongType
-from quorumlog.client.column_types.nesting import decoded
+from quorumlog.client.column_types.nesting import decoded, descendants
 from quorumlog.client.column_types.table import is_binary, is_string
 from quorumlog.client.column_types.to_json import check_finite, uuid_texts
 from quorumlog.client.producer.batch import RECORD_OVERHEAD_BYTES
 from quorumlog.client.producer.frame.json_rows import check_type, json_rows, naming
-from quorumlog.client.producer.frame.sources import record_batches
+from quorumlog.client.producer.frame.sources import has_nan_for_null, record_batches
 from quorumlog.client.producer.frame.times import check_present, timestamps_ms
 
 
@@ -28,7 +28,7 @@ class Chunk(NamedTuple):
 
 
 def chunks(
-    frame: object, key: str | None, timestamp: str | None, size: int, *, is_base64: bool
+    frame: object, key: str | None, timestamp: str | None, size: int, *, is_base64: bool, nan_as_null: bool
 ) -> Iterator[Chunk]:
     """Yield chunks of about `size` bytes of buffer space, and at most twice that unless they have one row."""
     for rows in record_batches(frame, None if is_base64 else key):
@@ -42,6 +42,8 @@ def chunks(
             check_type(field, allows_binary=is_base64 or field.name == key)
             with naming(field.name):
                 check_finite(rows.column(at))
+                if not (nan_as_null or has_nan_for_null(frame)):
+                    _refuse_nan(field.name, rows.column(at))
         if timestamp is not None:
             check_present(timestamp, rows[timestamp])
         start = 0
@@ -54,6 +56,17 @@ def chunks(
             if count == 1 or count * row_size <= 2 * size:
                 yield chunk
                 start += count
+
+
+def _refuse_nan(name: str, column: pa.Array) -> None:
+    for _, array in descendants(name, column):
+        if (plain := decoded(array)).type != array.type:
+            _refuse_nan(name, plain)
+        elif pa.types.is_floating(array.type) and pc.any(pc.is_nan(array.cast(pa.float64()))).as_py():
+            raise ValueError(
+                "JSON has no NaN; replace it with null, or create the producer with "
+                "value_serializer=JsonSerializer(nan_as_null=True)"
+            )
 
 
 def _encoded(rows: pa.RecordBatch, key: str | None, timestamp: str | None, is_base64: bool) -> Chunk:

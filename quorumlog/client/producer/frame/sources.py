@@ -38,6 +38,11 @@ def record_batches(frame: Any, raw_key: str | None) -> Iterator[pa.RecordBatch]:
             yield rows
 
 
+def has_nan_for_null(frame: object) -> bool:
+    """Return whether NaN marks a missing value in this frame. In other libraries it differs from null."""
+    return _is_data_frame(frame, "pandas")
+
+
 def _is_data_frame(frame: object, library: str) -> bool:
     return isinstance(frame, getattr(sys.modules.get(library), "DataFrame", ()))
 

@@ -71,7 +71,8 @@ class FrameWrite:
         from quorumlog.client.producer.frame.chunks import chunks
 
         size = min(_CHUNK_BYTES, options.buffer_memory // 4)
-        yield from chunks(frame, key, timestamp, size, is_base64=binary == "base64")
+        nan_as_null = isinstance(serializer, JsonSerializer) and serializer._nan_as_null
+        yield from chunks(frame, key, timestamp, size, is_base64=binary == "base64", nan_as_null=nan_as_null)
 
     async def add(self, chunk: Chunk) -> None:
         """Wait for buffer space, and buffer all rows of a chunk or none."""
