@@ -283,7 +283,12 @@ def test_the_cli_restores_a_deleted_topic_and_names_a_former_bucket(nodes, clien
     assert read(client) == [value_of(number) for number in range(report["records"])]
     assert [(x["first"], x["end"]) for x in report["not_uploaded"]] == [(report["records"], COUNT)]
     client.delete_topic("events")
-    assert folder in backups.run("cluster", "config", "set", "tiering.bucket", "none", *servers).stderr
+    leave_bucket = "cluster", "config", "set", "tiering.bucket", "none", *servers
+    refused = backups.run(*leave_bucket)
+    assert (refused.returncode, "tiering purge" in refused.stderr) == (1, True)
+    nodes.stop()
+    nodes.start()  # it has not adopted the objects, so it cannot purge them
+    assert folder in backups.run(*leave_bucket).stderr
     assert folder in backups.run("doctor", *servers).stdout
     client.set_setting("tiering.bucket", url)  # deleting the folder would now lose records
     assert "tiering purge" in backups.run("doctor", *servers).stdout

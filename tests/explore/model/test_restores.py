@@ -152,11 +152,15 @@ def test_a_cluster_recognizes_its_manifests_however_late(model, delays):
     assert model.world.run(model.log.describe_tiering()).is_owner
 
 
-@pytest.mark.parametrize("failing", [(), EVERYTHING], ids=["reachable", "gone"])
+@pytest.mark.parametrize("failing", [(), EVERYTHING], ids=["unadopted", "gone"])
 def test_a_former_bucket_is_named_and_restores_no_later_redaction(model, caplog, failing):
     run = model.world.run
     folder = f"{URL}/{run(model.log.describe_tiering()).folder}/"
     model.tier(which=0, change=UNTIERED, batches=[], pause_s=6)
+    with pytest.raises(InvalidRequest, match="tiering purge"):
+        run(model.log.set_setting("tiering.bucket", "none"))
+    if not failing:
+        model.restart(is_killed=False)
     with patch.object(model.store, "failing", failing):
         run(model.log.set_setting("tiering.bucket", "none"))
     assert folder in caplog.text
