@@ -362,10 +362,11 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
     ) -> list[BatchMetadata]:
         """Send each row of a table as a JSON object, and return the metadata of the acknowledged batches.
 
-        `frame`: anything with `__arrow_c_stream__`, such as a DataFrame; this needs the `arrow` extra. NaN
-        becomes null, UUIDs become text, and times become ISO 8601 text. A pandas index is a column if it has
-        a name. A column whose values would change, such as one with infinity or with mixed types, is refused
-        by its name. So is a `value_serializer` other than a plain JsonSerializer().
+        `frame`: anything with `__arrow_c_stream__`, such as a DataFrame; this needs the `arrow` extra.
+        UUIDs become text, and times become ISO 8601 text. A pandas index is a column if it has a name. A
+        column whose values would change, such as one with infinity or with mixed types, is refused by its
+        name. So is a `value_serializer` other than a plain JsonSerializer(). NaN is refused too, but becomes
+        null in a pandas DataFrame, or with JsonSerializer(nan_as_null=True).
         `key`: a column of text, UUIDs, integers or bytes. Without a `key_serializer`, integers become decimal
         text. The column also stays in the object, unless it is binary and `binary` is "refuse".
         `binary`: "refuse" binary columns other than the key, or write them as "base64" text.

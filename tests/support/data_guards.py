@@ -36,8 +36,9 @@ DATA_GUARDS = {
     "cluster/kafka": "exactly_once restore*",
     "cluster/nodes": (
         "*director* backup clocks cop* crashes damage disk_faults encryption identity majority membership "
-        "restarts retention transfer wipes"
+        "restarts restore_choices retention transfer wipes"
     ),
+    "cluster/records": "exit_code",
     "cluster/tiering": "copies lifecycle recovery s3_backups",
     "system/docs": "existing_data idempotency mishaps",
 }

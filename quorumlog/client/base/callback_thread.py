@@ -23,7 +23,7 @@ from quorumlog.client.base.threads import start_thread
 
 _IDLE_S: Final = 1.0  # an idle thread exits after this time, so its owner need not stop it
 _POLL_S: Final = 0.5  # Python handles signals only when the main thread wakes up
-_EXIT_WAIT_S: Final = 5.0  # the same as a producer's default exit_flush_ms
+_EXIT_WAIT_S: Final = 5.0  # a callback that is stuck must not keep the process alive
 
 
 class _ThisThread(threading.local):

@@ -104,6 +104,7 @@ class Batch:
         "expected_topic_id",
         "first",
         "free_bytes",
+        "heard",
         "home",
         "is_of_values",
         "layout",
@@ -158,6 +159,8 @@ class Batch:
         # A caller has seen the error of the first `_told_count` records, and of those at these positions.
         self._told_count = 0
         self._told_positions: set[int] = set()
+        # The positions whose error on_delivery has got; None unless it failed while the program still ran.
+        self.heard: set[int] | None = None
         self.span: SendSpan | None = None  # only if it is traced
         self.trace_bytes = 0  # that the span adds to each record
         self._values: Sequence[bytes | None] = []
@@ -199,6 +202,12 @@ class Batch:
     def told(self) -> int:
         """The number of records whose failure a caller has seen, so that flush() need not raise it."""
         return min(self.count, self._told_count + len(self._told_positions))
+
+    @property
+    def seen(self) -> int:
+        """Like `told`, but also counts the records that are `heard`."""
+        positions = [at for at in self._told_positions.union(self.heard or ()) if at >= self._told_count]
+        return self._told_count + len(positions)
 
     def mark_told(self, records: int) -> None:
         """Count the first records as `told`. Thread-safe."""

@@ -263,6 +263,15 @@ def _tell(batch: Batch | MixedBatch) -> None:
                         log.exception(
                             "on_delivery failed for a record of %s/%s", record.topic, record.partition
                         )
+                    else:
+                        if error is not None and isinstance(batch, Batch):
+                            _mark_heard(batch, position)
+
+
+def _mark_heard(batch: Batch, position: int) -> None:
+    part, at = (batch, position) if batch.parts is None else batch.place_of(position)
+    if part.heard is not None:
+        part.heard.add(at)
 
 
 def _told(batch: Batch | MixedBatch, position: int) -> tuple[QuorumlogError | None, RecordMetadata]:

@@ -1,8 +1,8 @@
-"""Flushes unclosed producers at exit, for a bounded time, and reports undelivered records on stderr.
+"""Flushes unclosed producers at exit. If records are lost, it says so on stderr and in the exit code.
 
-Two exit hooks do this. `threading` calls the first when the main thread ends, while the thread pools that an
-embedded log needs still work. `atexit` calls the second after all non-daemon threads have ended. Neither
-changes the exit code, and neither runs if the process is killed or calls os._exit().
+Three exit hooks do this. `threading` calls the first when the main thread ends, while the thread pools that
+an embedded log needs still work. `atexit` calls the second after all non-daemon threads have ended, and the
+third follows the program's remaining exit handlers. None runs if the process is killed or calls os._exit().
 """
 
 from __future__ import annotations
@@ -10,12 +10,13 @@ from __future__ import annotations
 import asyncio
 import atexit
 import concurrent.futures
+import math
 import sys
 import threading
 import warnings
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, Protocol
+from typing import Any, Protocol, TextIO
 from weakref import WeakSet
 
 from quorumlog.client.base import forking
@@ -23,6 +24,7 @@ from quorumlog.client.base.callback_thread import wait_at_exit
 
 # A blocked loop cannot even start the flush, so wait only this much longer than the flush may take.
 _MARGIN_S = 1.0
+_AFTER_CTRL_C_S = 5.0  # how long to flush if Ctrl-C has ended the program itself
 
 
 class Unclosed(Protocol):
@@ -40,15 +42,49 @@ class Unclosed(Protocol):
     def _has_pending(self) -> bool:
         """Whether any submitted record is neither acknowledged nor failed."""
 
-    def _leave(self) -> Coroutine[Any, Any, None]:
-        """At process exit, flush the producer for a limited time, then fail its undelivered records."""
+    def _leave(self, limit_s: float) -> Coroutine[Any, Any, None]:
+        """At process exit, flush the producer for at most `limit_s`, then fail its undelivered records."""
 
     def _report_unclosed(self) -> None:
-        """Report, once, the undelivered records whose errors no caller has seen."""
+        """Report, once, the undelivered records whose errors the program has not seen."""
+
+
+class _FailingStderr:
+    """Stands in for sys.stderr, and fails the interpreter's last flush, which makes the exit code 120.
+
+    An exit handler has no other way to set the exit code. os._exit() would skip the program's other handlers,
+    and discard the buffers of its open files.
+    """
+
+    closed = False
+
+    def __init__(self, stream: TextIO | None) -> None:
+        self._stream = stream
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._stream, name)
+
+    def flush(self, _is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        try:
+            if self._stream is not None:
+                self._stream.flush()
+        finally:
+            if _is_finalizing():
+                raise OSError("records were lost")
+
+
+class _AfterExitHandlers:
+    """`atexit` releases the arguments of its handlers when it has run all of them."""
+
+    def __del__(self) -> None:
+        if not sys.is_finalizing():
+            _at_the_very_end()
 
 
 _unclosed: WeakSet[Unclosed] = WeakSet()
 _hooked = False
+_has_lost_records = False
+_is_interrupted = False  # by Ctrl-C during the flush
 
 
 def watch(producer: Unclosed) -> None:
@@ -60,6 +96,13 @@ def watch(producer: Unclosed) -> None:
 def forget(producer: Unclosed) -> None:
     """Unregister a producer that was closed."""
     _unclosed.discard(producer)
+
+
+def report_loss(note: str) -> None:
+    """Say on stderr that an unclosed producer has lost records, and make the exit code say so too."""
+    global _has_lost_records
+    _has_lost_records = True
+    print_stderr(note)
 
 
 def print_stderr(note: str) -> None:
@@ -78,8 +121,8 @@ def _hook() -> None:
     if _hooked:
         return
     _hooked = True
-    atexit.register(_at_the_very_end)
-    forking.reset_in_children(_unclosed.clear)  # the parent's records are the parent's
+    atexit.register(_at_the_very_end, _AfterExitHandlers())
+    forking.reset_in_children(_forget_parent)
     # This is private, but concurrent.futures also uses it to run before its threads are joined.
     register = getattr(threading, "_register_atexit", None)
     if register is not None:
@@ -87,31 +130,43 @@ def _hook() -> None:
             register(_flush_all)
 
 
+def _forget_parent() -> None:
+    global _has_lost_records, _is_interrupted
+    _unclosed.clear()
+    _has_lost_records = _is_interrupted = False
+
+
 def _flush_all() -> None:
+    global _is_interrupted
     wait_at_exit()  # callbacks and logging handlers may submit records
     pending = [each for each in list(_unclosed) if each._has_pending and _can_run(each._working_on)]
-    if not pending:
+    if not pending or _is_interrupted:
         return
-    within_s = max(each._exit_flush_s for each in pending)
+    is_brief = isinstance(getattr(sys, "last_value", None), KeyboardInterrupt)
+    limit_s = _AFTER_CTRL_C_S if is_brief else math.inf
+    within_s = min(limit_s, max(each._exit_flush_s for each in pending))
     flushes = [
-        asyncio.run_coroutine_threadsafe(each._leave(), each._working_on)
+        asyncio.run_coroutine_threadsafe(each._leave(limit_s), each._working_on)
         for each in pending
         if each._working_on is not None and each._working_on.is_running()
     ]
     try:
         for each in pending:
             if each._working_on is not None and not each._working_on.is_running():
-                each._working_on.run_until_complete(each._leave())
+                each._working_on.run_until_complete(each._leave(limit_s))
         concurrent.futures.wait(flushes, within_s + _MARGIN_S)
     except KeyboardInterrupt:
-        return  # the rest will be given up, and reported
+        _is_interrupted = True  # the rest will be given up, and reported
 
 
 def _can_run(loop: asyncio.AbstractEventLoop | None) -> bool:
     return loop is not None and not loop.is_closed()
 
 
-def _at_the_very_end() -> None:
+def _at_the_very_end(_next: _AfterExitHandlers | None = None) -> None:
     _flush_all()
     for each in list(_unclosed):
         each._report_unclosed()
+    has_crashed = hasattr(sys, "last_value") and not hasattr(sys, "ps1")  # that has its own exit code
+    if _has_lost_records and not has_crashed and not isinstance(sys.stderr, _FailingStderr):
+        sys.stderr = _FailingStderr(sys.stderr)

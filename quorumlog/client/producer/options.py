@@ -38,7 +38,7 @@ class ProducerOptions:
     enable_idempotence: bool = True
     max_record_size: int = RECORD_BYTES_MAX
     linger_ms: int = 0  # how long a record may wait for others, if nothing is in flight
-    exit_flush_ms: int = 5_000  # for records in flight when the program ends without close()
+    exit_flush_ms: int | None = None  # limits the wait when the program ends without close()
     # The core does not use the remaining options; AsyncProducer does.
     partitioner: Partitioner | None = None
     on_delivery: OnDelivery | None = None
@@ -60,7 +60,9 @@ class ProducerOptions:
         for name in ("partitioner", "on_delivery", "key_serializer", "value_serializer"):
             callback(name, getattr(self, name))
         positive = ("delivery_timeout_ms", "max_batch_size", "buffer_memory", "max_record_size")
-        check_numbers(self, {**dict.fromkeys(positive, 1), "linger_ms": 0, "exit_flush_ms": 0})
+        check_numbers(self, {**dict.fromkeys(positive, 1), "linger_ms": 0})
+        if self.exit_flush_ms is not None:
+            check_numbers(self, {"exit_flush_ms": 0})
         if self.max_batch_size > LARGEST_BATCH_BYTES:
             raise errors.UnknownOption(
                 f"max_batch_size: expected 1 to {LARGEST_BATCH_BYTES}, got {self.max_batch_size}"
