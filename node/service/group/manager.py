@@ -5,20 +5,20 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, Protocol
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.reserved_topics import queue_id_of
 from quorumlog.node.base.signal import Signal
-from quorumlog.node.base.yield_budget import sliced, yield_now
+from quorumlog.node.base.yield_budget import paced, yield_now
 from quorumlog.node.machine.group.group import Group, Member
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.node.service.group.coordinator import MOVES_MAX, Coordinator, LeaseClock
-from quorumlog.node.service.group.expiry import expired, unused_names
+from quorumlog.node.service.group.expiry import evicted, expired, unused_names
 from quorumlog.node.service.group.queue.manager import QueueManager
 from quorumlog.node.service.group.subscribers import Subscribers
 from quorumlog.proto import entry_pb2
@@ -183,15 +183,17 @@ class GroupManager:
             await asyncio.sleep(_EXPIRY_S)
             self._coordinator.forget_former_members()
             now_ms = self._raft_group.consensus.retention_time_ms
-            async for group in sliced(self._machine.groups, each_us=5):
-                for deletion in expired([group], self._machine, now_ms):
-                    await self._clean(
-                        entry_pb2.Operation(delete_group=deletion), f"group {deletion.group_id}"
-                    )
+            async for group in paced(self._machine.groups):
+                await self._delete(expired([group], self._machine, now_ms))
+            await self._delete(evicted(self._machine, now_ms))
             for forgetting in list(unused_names(self._machine.producers.named(), now_ms)):
                 operation = entry_pb2.Operation(forget_producers=forgetting)
                 await self._clean(operation, f"producer {forgetting.producer_ids[0]}")
             await self._delete_lanes()
+
+    async def _delete(self, deletions: Iterable[entry_pb2.DeleteGroup]) -> None:
+        for deletion in deletions:
+            await self._clean(entry_pb2.Operation(delete_group=deletion), f"group {deletion.group_id}")
 
     async def _clean(self, operation: entry_pb2.Operation, what: str) -> None:
         try:

@@ -98,7 +98,7 @@ class Group:
     name: str
     start: str  #: Where partitions without an offset begin: "earliest", "latest" or a time.
     assignor: Assignor
-    #: Deleted after this long unused. 0: never; None: 30 days, or 1 day if it never had a partition.
+    #: Deleted after this long unused. 0: never; None: only once it no longer needs its offsets.
     expires_after_ms: int | None
     members: tuple[GroupMember, ...]
     partitions: tuple[GroupPartition, ...]  #: Sorted by topic and partition.

@@ -212,7 +212,7 @@ def _seconds_or_default(text: str) -> float | str:
     metavar="DURATION",
     type=_seconds_or_default,
     help="delete the group once unused for this long, such as 90d; pass 0s to keep it forever, or "
-    "`default` to restore the default of 30d",
+    "`default` to keep it for as long as it needs its offsets",
 )
 @click.option(
     "--stall",
