@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Final
+from typing import Final
 from urllib.parse import parse_qsl
 
 from starlette.types import ASGIApp, Receive, Scope, Send
@@ -202,8 +202,9 @@ class RecordsApi:
             raise invalid("body", "a read takes query parameters instead")
         query = parse_query(exchange.query, CONSUME_QUERY)
         call.encoding = query.pop("encoding", call.encoding)
-        resumes_dump = isinstance(call, DumpCall) and query.get("cursor")  # which implies its partitions
-        if method.is_stream and "partition" not in query and not resumes_dump:
+        is_resumed = query.get("cursor") and not isinstance(call, EventCall)  # that implies its partitions
+        is_at_offset = "offset" in query and not method.is_stream  # the handler requires a partition
+        if not ("partition" in query or is_resumed or is_at_offset):
             query["all_partitions"] = True
         event_id = exchange.header(b"last-event-id")
         if event_id and not isinstance(call, EventCall):
@@ -212,7 +213,7 @@ class RecordsApi:
             )
         if event_id:  # a browser reconnects with its first URL, whose cursor is older
             query["cursor"] = event_id
-        _check_scope(query, "Last-Event-ID" if event_id else "cursor")
+            Cursor.parse(event_id, "Last-Event-ID").check_scope(query.get("partition"), "Last-Event-ID")
         raw = ConsumeRecordsRequest(topic=topic, **query).SerializeToString()
         handler = self._events.follow if isinstance(call, EventCall) else None
         await self._runner.run(method, raw, call, handler=handler)
@@ -225,11 +226,3 @@ def _kind_of_read(exchange: Exchange) -> type[JsonCall]:
     if MEDIA_TYPE in exchange.header(b"accept").lower():
         return FiniteEventCall if is_finite else EventCall
     return DumpCall if is_finite else JsonCall
-
-
-def _check_scope(query: Mapping[str, Any], cursor_field: str) -> None:
-    """Check what the handler cannot see: whether `partition=0` was given, and where the cursor came from."""
-    if "partition" in query and "all_partitions" in query:
-        raise invalid("partition, all_partitions", "expected only one of these")
-    if query.get("cursor") and ("partition" in query or cursor_field != "cursor"):
-        Cursor.parse(query["cursor"], cursor_field).check_scope(query.get("partition"), cursor_field)

@@ -76,7 +76,7 @@ def _schemas() -> _Json:
         "Produce": _request(fields.PRODUCE_BODY) | {"examples": [_EXAMPLE]},
         "Produced": _object(produced),
         "Consumed": _object({"records": _array(record), **offsets, **topic, **progress}, ["records", *topic])
-        | {"description": "The three offsets are absent only in a read of all partitions."},
+        | {"description": "The three offsets are absent only in a read of several partitions."},
         "OpenProducer": _request({}),
         "Producer": _object({"producer_id": _OPAQUE}),
         "Error": _object({"reason": _STRING, "message": _STRING, "metadata": metadata}),

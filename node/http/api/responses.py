@@ -47,7 +47,8 @@ async def consumed_json(raw: bytes, encoding: Encoding, permit: Permit) -> bytea
         await add_record(out, record, encoding, permit)
         out += b","
     _end_list(out)
-    offsets = () if covers_topic(response.cursor) else ("next_offset", "start_offset", "end_offset")
+    has_several = response.partition_count > 1 and covers_topic(response.cursor)
+    offsets = () if has_several else ("next_offset", "start_offset", "end_offset")
     for name in (*offsets, "partition_count"):
         out += b',"%b":%d' % (name.encode(), getattr(response, name))
     if response.cursor:

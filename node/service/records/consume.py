@@ -14,7 +14,13 @@ from quorumlog.node.service.records.cursor import Cursor
 from quorumlog.node.service.records.immediate import select_immediately
 from quorumlog.node.service.records.log_order import LogOrder
 from quorumlog.node.service.records.pager import RECORDS_MAX, Draft, Pager, max_records
-from quorumlog.node.service.records.start import is_linearizable, start_read, wants_cursor
+from quorumlog.node.service.records.start import (
+    check_partition_choice,
+    is_linearizable,
+    names_partition,
+    start_read,
+    wants_cursor,
+)
 from quorumlog.node.service.topic_read import MAX_WAIT_S, Reads, TopicRead
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import Method
@@ -89,7 +95,7 @@ class RecordConsumeService:
         if (request.single_partition and request.partition) or wants_cursor(request):
             return None
         self._reads.authorize(call.caller, request.topic)
-        partition = None if request.single_partition else request.partition
+        partition = request.partition if names_partition(request) and not request.single_partition else None
         selected = select_immediately(
             self._raft_group, request.topic, partition, request.topic_id, request.offset, 1, request.after
         )
@@ -147,9 +153,10 @@ class RecordConsumeService:
     ) -> None:
         """Set the fields of a response that describe the read's position, the topic and this node."""
         topic = read.topic
-        if read.partition is not None:
-            partition = topic.partitions[read.partition]
-            response.next_offset = read.offsets[read.partition]
+        check_partition_choice(request, topic)  # it may have gained partitions
+        if read.partition is not None or len(topic.partitions) == 1:
+            partition = topic.partitions[read.partition or 0]
+            response.next_offset = read.offsets[read.partition or 0]
             response.start_offset = partition.start_offset
             response.end_offset = partition.stable_offset
         if wants_cursor(request):

@@ -27,8 +27,7 @@ async def start_read(reads: Reads, request: ConsumeRecordsRequest, call: Call) -
     deadline = deadline_of(call, WAIT_S)
     read = await reads.open(fetch, call, deadline)
     read.key = _key_of(request, cursor)
-    if request.single_partition:
-        _require_single_partition(read.topic)
+    check_partition_choice(request, read.topic)
     if cursor is None:
         await _seek(raft_group, request, read)
     else:
@@ -55,6 +54,31 @@ def wants_cursor(request: ConsumeRecordsRequest) -> bool:
     )
 
 
+def names_partition(request: ConsumeRecordsRequest) -> bool:
+    """Return whether a request's `partition` is the caller's choice."""
+    if request.HasField("partition"):
+        return True
+    # The Python client of 0.8.0 cannot send partition 0. It sets these fields in every read, and also
+    # `single_partition` unless it has a partition. Delete this when nodes no longer serve that release.
+    is_python = request.with_append_times and request.allow_stale and request.HasField("require_current")
+    return (
+        is_python and request.HasField("offset") and not (request.single_partition or wants_cursor(request))
+    )
+
+
+def check_partition_choice(request: ConsumeRecordsRequest, topic: Topic) -> None:
+    """Raise Refusal if a topic has several partitions, and the request does not say which it reads."""
+    if (count := len(topic.partitions)) == 1:
+        return
+    is_chosen = (
+        names_partition(request) or request.all_partitions or request.cursor or request.HasField("key")
+    )
+    if request.single_partition or not is_chosen:
+        problem = f"partition: topic {topic.name} has {count} partitions; choose one from 0 to {count - 1}"
+        other = "" if request.HasField("offset") else ", or set `all_partitions`"
+        raise Refusal(Reason.BAD_REQUEST, problem + other, partitions=count)
+
+
 def _check_fields(request: ConsumeRecordsRequest) -> None:
     if request.exact and not request.HasField("offset"):
         raise Refusal(Reason.BAD_REQUEST, "exact: set `offset` too")
@@ -64,7 +88,7 @@ def _check_fields(request: ConsumeRecordsRequest) -> None:
     if len(request.key) > KEY_BYTES_MAX:
         problem = f"key: a read can follow a key of at most {KEY_BYTES_MAX} bytes, not {len(request.key)}"
         raise Refusal(Reason.BAD_REQUEST, problem)
-    if request.all_partitions and request.partition:
+    if request.all_partitions and request.HasField("partition"):
         raise Refusal(Reason.BAD_REQUEST, "partition, all_partitions: expected only one of these")
 
 
@@ -72,7 +96,7 @@ def _cursor_in(request: ConsumeRecordsRequest) -> Cursor | None:
     if not request.cursor:
         return None
     cursor = Cursor.parse(request.cursor)
-    if request.all_partitions or request.partition:  # protobuf cannot tell partition 0 from none
+    if request.all_partitions or request.HasField("partition"):
         cursor.check_scope(None if request.all_partitions else request.partition)
     if request.HasField("key"):
         cursor.check_key(request.key)
@@ -113,7 +137,7 @@ async def _resume(cursor: Cursor, read: TopicRead) -> None:
 
 async def _seek(raft_group: RaftGroup, request: ConsumeRecordsRequest, read: TopicRead) -> None:
     """Move each partition of the read to the request's `start`."""
-    if request.all_partitions:
+    if wants_cursor(request) and not request.HasField("partition"):  # its cursor also covers later partitions
         await read.wait_for_turn()
         read.cover_topic(())
     offsets, start = read.offsets, request.WhichOneof("start")
@@ -141,9 +165,3 @@ def _may_lag_behind(request: ConsumeRecordsRequest, read: TopicRead) -> bool:
         return read.is_caught_up
     partitions = read.topic.partitions
     return any(offset > partitions[number].next_offset for number, offset in read.offsets.items())
-
-
-def _require_single_partition(topic: Topic) -> None:
-    if (count := len(topic.partitions)) > 1:
-        problem = f"partition: topic {topic.name} has {count} partitions; choose one from 0 to {count - 1}"
-        raise Refusal(Reason.BAD_REQUEST, problem, partitions=count)

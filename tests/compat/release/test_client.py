@@ -27,6 +27,17 @@ with Client(servers) as client:
     program["resume"](client, prefix)
 """
 
+READ_BY_OFFSET = """
+import sys
+from quorumlog.client import Client, InvalidRequest
+with Client(sys.argv[1]) as client:
+    print(client.read(sys.argv[2], 1, partition=0).value)
+    print(len(client.read_many(sys.argv[2], 0, 5, partition=0)))
+    try:
+        client.read(sys.argv[2], 1)
+    except InvalidRequest:
+        print("InvalidRequest")
+"""
 # Writes a record, then reads the topic at one node for each consistency level that arrives on stdin.
 OWN_WRITE = """
 import sys
@@ -56,6 +67,14 @@ def test_it_writes_and_reads_through_a_follower(commit: str, nodes: LocalCluster
     released_build(commit).python("-c", ROUND_TRIP, records.__file__, nodes.address(follower), commit)
     with nodes.client() as client:
         records.resume(client, commit)
+
+
+def test_the_last_release_reads_partition_0_by_offset(nodes: LocalCluster) -> None:
+    """Its requests cannot tell that partition from none."""
+    topic = nodes.topic(partitions=2)
+    nodes.client().producer().send_many(topic, [b"first", b"second"], partition=0)
+    printed = released_build(COMMITS[-1]).python("-c", READ_BY_OFFSET, nodes.servers, topic)
+    assert printed.split() == ["b'second'", "2", "InvalidRequest"]
 
 
 @pytest.mark.sample(2)

@@ -15,7 +15,7 @@ from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC
 from quorumlog.node.service.records.cursor import Cursor
 from quorumlog.node.service.records.pager import Pager
 from quorumlog.proto.reason import Reason
-from quorumlog.proto.records_pb2 import ConsumeRecordsRequest
+from quorumlog.proto.records_pb2 import ConsumeRecordsRequest, Record
 from quorumlog.proto.records_pb2_grpc import RecordsStub
 from tests.support.local_node import TIMEOUT_S, error_info
 from tests.support.node.http_api import ENABLED, EVENTS, Stream, read, refusal
@@ -64,7 +64,9 @@ async def error_of(call):
 
 
 async def released_id(node, position):
-    return f"{node.raft_group.machine.birth_id.hex()}.{(await consume(node)).topic_id}.{position}"
+    return (
+        f"{node.raft_group.machine.birth_id.hex()}.{(await consume(node, partition=0)).topic_id}.{position}"
+    )
 
 
 async def test_one_call_reads_all_partitions_and_its_cursor_continues_on_any_node(node, follower):
@@ -82,11 +84,68 @@ async def test_one_call_reads_all_partitions_and_its_cursor_continues_on_any_nod
         assert len((await consume(node, all_partitions=True, **start)).records) == count
 
 
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {},
+        {"from_end": True},
+        {"cursor": ""},
+        {"offset": 0},
+        {"offset": 0, "exact": True},
+        {"offset": 0, "max_records": 1, "allow_stale": True},  # the fast path
+        {"offset": 1, "key": b"ada"},
+    ],
+    ids=str,
+)
+async def test_a_grpc_read_never_guesses_its_partition(node, fields):
+    await fill(node)
+    assert (await error_of(consume(node, **fields))).reason == "BAD_REQUEST"
+    assert (await error_of(stream(node, **fields).read())).reason == "BAD_REQUEST"
+    assert (await consume(node, partition=0, **fields)).partition_count == 3
+
+
+@pytest.mark.parametrize("query", [{}, {"from_start": "true"}, {"cursor": ""}, {"from_time_ms": 1}], ids=str)
+async def test_an_http_read_without_a_partition_covers_the_topic(node, query):
+    await fill(node)
+    page = (await read(node, **query)).json
+    assert (len(page["records"]), page["caught_up"], "next_offset" in page) == (9, True, False)
+
+
+@pytest.mark.parametrize("offset", [0, 1])
+async def test_an_http_read_at_an_offset_needs_a_partition(node, offset):
+    await fill(node)
+    assert refusal(await read(node, offset=offset)) == (400, "BAD_REQUEST")
+    assert (await read(node, offset=offset, partition=0)).json["next_offset"] == 3
+
+
+async def test_a_key_implies_all_partitions(node):
+    await append(node, 2, Record(key=b"ada", value=b"found"))
+    assert values((await consume(node, key=b"ada")).records) == [b"found"]
+    assert values((await stream(node, key=b"ada").read()).records) == [b"found"]
+    assert [each["value"] for each in (await read(node, key="ada")).json["records"]] == ["found"]
+    assert not (await consume(node, key=b"ada", partition=0)).records
+
+
+async def test_a_read_of_the_only_partition_misses_no_later_one(node, admin):
+    await admin.delete_topic("orders")
+    await node.create("orders", 1)
+    await append(node, 0, b"first")
+    page, following = (await read(node)).json, stream(node)
+    cursor = (await consume(node, cursor="")).cursor
+    assert (page["next_offset"], (await following.read()).next_offset) == (1, 1)
+    await admin.add_partitions("orders", 2)
+    await append(node, 1, b"elsewhere")
+    for each in (cursor, page["cursor"]):
+        assert values((await consume(node, cursor=each)).records) == [b"elsewhere"]
+    await append(node, 0, b"second")
+    assert (await error_of(following.read())).reason == "BAD_REQUEST"
+
+
 async def test_a_read_of_one_partition_has_a_cursor_only_if_it_asks(node):
     await append(node, 1, b"a", b"b")
-    plain = await consume(node)
+    plain = await consume(node, partition=0)
     assert (values(plain.records), plain.cursor, plain.caught_up) == ([], "", False)
-    assert "cursor" not in (await read(node)).json
+    assert "cursor" not in (await read(node, partition=0)).json
     first = (await read(node, partition=1, cursor="", max_records=1)).json
     assert (first["next_offset"], first["caught_up"]) == (1, False)
     second = await consume(
@@ -216,7 +275,7 @@ async def test_a_trim_while_the_first_page_loads_fails_no_read(node, admin, monk
 
     async def trim_first(pager, read, *arguments):
         monkeypatch.setattr(Pager, "unpack", original)
-        await admin.trim_topic("orders", before=2)
+        await admin.trim_topic("orders", before="+2")
         await read.select(0, 1)  # as when a file has been deleted
 
     monkeypatch.setattr(Pager, "unpack", trim_first)
@@ -277,7 +336,9 @@ async def test_a_cursor_is_refused_where_it_does_not_belong(node, admin):
     ]
     for fields in (
         *({"cursor": each} for each in malformed),
+        {"cursor": whole, "partition": 0},
         {"cursor": whole, "partition": 1},
+        {"cursor": one, "partition": 0},
         {"cursor": one, "partition": 2},
         {"cursor": one, "all_partitions": True},
         {"cursor": one, "exact": True, "offset": 0},

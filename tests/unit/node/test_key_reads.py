@@ -123,14 +123,14 @@ async def test_a_read_returns_exactly_its_key_with_tombstones_and_confirms_it(no
 
 async def test_a_read_of_one_record_by_offset_is_filtered_too(node):
     await append(node, 0, other(), mine(b"1"), other(), mine(b"2"))
-    found = await consume(node, key=b"mine", offset=0, max_records=1, allow_stale=True)
+    found = await consume(node, key=b"mine", partition=0, offset=0, max_records=1, allow_stale=True)
     assert (values(found.records), found.next_offset) == ([b"1"], 3)
 
 
 async def test_readers_at_the_same_position_do_not_share_each_others_records(node):
     await append(node, 0, mine(b"1"), other())
     for key, expected in ((b"mine", [b"1"]), (b"theirs", [b"other"]), (None, [b"1", b"other"])) * 2:
-        assert values((await consume(node, key=key)).records) == expected
+        assert values((await consume(node, key=key, partition=0)).records) == expected
 
 
 @pytest.mark.parametrize(
@@ -192,7 +192,7 @@ async def test_a_response_ends_after_a_bounded_scan_and_is_not_caught_up(node, m
     for _ in range(5):
         await append(node, 0, other(bytes(600_000)))
     await append(node, 0, mine(b"1"))
-    pages = [await consume(node, key=b"mine", max_wait_ms=60_000)]
+    pages = [await consume(node, key=b"mine", partition=0, max_wait_ms=60_000)]
     while not pages[-1].caught_up:
         pages.append(await consume(node, cursor=pages[-1].cursor, max_wait_ms=60_000))
     assert [(each.next_offset, len(each.records)) for each in pages] == [(2, 0), (4, 0), (6, 1)]
@@ -285,7 +285,7 @@ async def test_every_kind_of_waiting_read_finds_its_key_in_a_new_partition(node,
     polling = asyncio.ensure_future(consume(node, max_wait_ms=60_000, **MINE))
     async with Stream(node, key="mine") as page:
         await sleeping(node, 4)
-        await admin.add_partitions("orders", 5)
+        await admin.add_partitions("orders", 5, force=True)
         await append(node, 4, other())
         await append(node, 4, mine(b"new"))
         assert (await page.next())["value"] == "new"

@@ -50,7 +50,7 @@ async def test_a_read_of_two_partitions_cannot_start_at_an_offset(stub):
 
 
 async def test_an_exact_read_cannot_be_streamed(stub):
-    request = ConsumeRecordsRequest(topic="orders", offset=0, exact=True)
+    request = ConsumeRecordsRequest(topic="orders", partition=0, offset=0, exact=True)
     assert await reason_of(stub.ConsumeStream(request, timeout=TIMEOUT_S).read()) == "BAD_REQUEST"
 
 
@@ -78,7 +78,9 @@ async def test_a_record_gets_the_node_s_time_while_the_cluster_time_is_unknown(n
     monkeypatch.setattr(type(node.engine), "cluster_time_ms", 0)
     monkeypatch.setattr(appender, "time", SimpleNamespace(time=lambda: 1_700_000_000.5))
     await stub.Produce(write("orders", b"second", partition=0), timeout=TIMEOUT_S)
-    response = await stub.Consume(ConsumeRecordsRequest(topic="orders", offset=1), timeout=TIMEOUT_S)
+    response = await stub.Consume(
+        ConsumeRecordsRequest(topic="orders", partition=0, offset=1), timeout=TIMEOUT_S
+    )
     assert [each.timestamp_ms for each in response.records] == [1_700_000_000_500]
 
 
