@@ -420,14 +420,16 @@ class SetFeatureLevel(_message.Message):
     def __init__(self, level: _Optional[int] = ..., birth_id: _Optional[bytes] = ...) -> None: ...
 
 class Guard(_message.Message):
-    __slots__ = ("end", "topic_id", "unchanged")
+    __slots__ = ("end", "topic_id", "unchanged", "partition_count")
     END_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     UNCHANGED_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_COUNT_FIELD_NUMBER: _ClassVar[int]
     end: EndGuard
     topic_id: int
     unchanged: KeyGuard
-    def __init__(self, end: _Optional[_Union[EndGuard, _Mapping]] = ..., topic_id: _Optional[int] = ..., unchanged: _Optional[_Union[KeyGuard, _Mapping]] = ...) -> None: ...
+    partition_count: int
+    def __init__(self, end: _Optional[_Union[EndGuard, _Mapping]] = ..., topic_id: _Optional[int] = ..., unchanged: _Optional[_Union[KeyGuard, _Mapping]] = ..., partition_count: _Optional[int] = ...) -> None: ...
 
 class KeyGuard(_message.Message):
     __slots__ = ("topic_id", "partition", "key_hash", "since", "key_id")
@@ -1113,7 +1115,7 @@ class ClockStep(_message.Message):
     def __init__(self, time_ms: _Optional[int] = ..., size_ms: _Optional[int] = ...) -> None: ...
 
 class TopicState(_message.Message):
-    __slots__ = ("topic_id", "name", "partitions", "created_ms", "settings", "thinned_at", "compacted_at", "restores", "written_at", "has_transactions")
+    __slots__ = ("topic_id", "name", "partitions", "created_ms", "settings", "thinned_at", "compacted_at", "restores", "written_at", "has_transactions", "has_grown")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
@@ -1124,6 +1126,7 @@ class TopicState(_message.Message):
     RESTORES_FIELD_NUMBER: _ClassVar[int]
     WRITTEN_AT_FIELD_NUMBER: _ClassVar[int]
     HAS_TRANSACTIONS_FIELD_NUMBER: _ClassVar[int]
+    HAS_GROWN_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     name: str
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionState]
@@ -1134,7 +1137,8 @@ class TopicState(_message.Message):
     restores: _containers.RepeatedCompositeFieldContainer[RestoredEnds]
     written_at: int
     has_transactions: bool
-    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionState, _Mapping]]] = ..., created_ms: _Optional[int] = ..., settings: _Optional[_Union[TopicSettings, _Mapping]] = ..., thinned_at: _Optional[int] = ..., compacted_at: _Optional[int] = ..., restores: _Optional[_Iterable[_Union[RestoredEnds, _Mapping]]] = ..., written_at: _Optional[int] = ..., has_transactions: bool = ...) -> None: ...
+    has_grown: bool
+    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionState, _Mapping]]] = ..., created_ms: _Optional[int] = ..., settings: _Optional[_Union[TopicSettings, _Mapping]] = ..., thinned_at: _Optional[int] = ..., compacted_at: _Optional[int] = ..., restores: _Optional[_Iterable[_Union[RestoredEnds, _Mapping]]] = ..., written_at: _Optional[int] = ..., has_transactions: bool = ..., has_grown: bool = ...) -> None: ...
 
 class RestoredEnds(_message.Message):
     __slots__ = ("raft_index", "ends")

@@ -223,18 +223,20 @@ class JobSettle(_message.Message):
     def __init__(self, group_id: _Optional[int] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., granted_at: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class TransactGuard(_message.Message):
-    __slots__ = ("topic", "topic_id", "partition", "next_offset", "key")
+    __slots__ = ("topic", "topic_id", "partition", "next_offset", "key", "partition_count")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_COUNT_FIELD_NUMBER: _ClassVar[int]
     topic: str
     topic_id: int
     partition: int
     next_offset: int
     key: bytes
-    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., next_offset: _Optional[int] = ..., key: _Optional[bytes] = ...) -> None: ...
+    partition_count: int
+    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., next_offset: _Optional[int] = ..., key: _Optional[bytes] = ..., partition_count: _Optional[int] = ...) -> None: ...
 
 class TransactResponse(_message.Message):
     __slots__ = ("results", "token", "raft_term", "append_time_ms", "duplicate", "sync_policy")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final
@@ -12,6 +12,7 @@ from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.config.node_config import Limits
 from quorumlog.node.machine.group.settled import Settled
+from quorumlog.node.machine.guard.guards import keys_moved
 from quorumlog.node.machine.producer.producer import RECENT_BATCHES
 from quorumlog.node.machine.result import NO_OFFSET, Appended, Transacted
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
@@ -25,6 +26,7 @@ from quorumlog.node.service.group.manager import group_of
 from quorumlog.node.service.group.queue.ack_batcher import AckTarget
 from quorumlog.node.service.group.requests import offsets_of
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import TRANSACTION_BATCHES_MAX, TRANSACTION_BYTES_MAX
 from quorumlog.proto.reason import Reason
@@ -68,6 +70,7 @@ class TransactService:
         budget = YieldBudget()
         appends = [await self._append(request, batch, call, budget, records) for batch in request.batches]
         guards = [self._guard(guard, call) for guard in request.guards]
+        self._cover_moved_keys(request.guards, guards)
         transaction = entry_pb2.Transaction(
             producer_id=request.producer_id,
             epoch=request.epoch,
@@ -144,6 +147,24 @@ class TransactService:
             topic_id=place.topic.topic_id, partition=place.number, next_offset=guard.next_offset
         )
         return entry_pb2.Guard(end=end)
+
+    def _cover_moved_keys(
+        self, given: Sequence[service_pb2.TransactGuard], guards: Sequence[entry_pb2.Guard]
+    ) -> None:
+        """Refuse guards that were placed for a key, unless they cover every partition that can have it."""
+        machine = self._raft_group.machine
+        covered: defaultdict[str, set[int]] = defaultdict(set)
+        for each in given:
+            if each.HasField("partition"):
+                covered[each.topic].add(each.partition)
+        for each, guard in zip(given, guards, strict=True):
+            if each.partition_count and each.HasField("partition"):
+                topic = self._raft_group.reader.topic(each.topic)
+                count = len(topic.partitions)
+                if each.partition_count != count or (topic.has_grown and len(covered[each.topic]) < count):
+                    raise Refusal.of(keys_moved(topic))
+                if machine.has(Feature.MOVED_KEYS):  # partitions may be added before the entry is applied
+                    guard.partition_count = count
 
     def _commit(self, commit: service_pb2.GroupCommit, call: Call) -> entry_pb2.Operation:
         group = group_of(self._raft_group.machine.groups.find(commit.group_id))

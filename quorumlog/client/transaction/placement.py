@@ -64,7 +64,7 @@ def _placed(
         raise InvalidRequest(f"expect_unchanged(): {problem}, so its guard needs a `partition`")
     placed = copy(guard)
     placed.partition = min(written) if written else choice.choose(guard.topic, guard.key, None, count)
-    placed.topic_id = count.layout.topic_id
+    placed.topic_id, placed.partition_count = count.layout
     return placed
 
 

@@ -111,7 +111,7 @@ def test_a_retry_gets_its_first_result_whatever_has_changed(nodes, leader, follo
     first = leader.stub.Produce(request, timeout=TIMEOUT_S)
     assert not first.duplicate
     first.duplicate = True
-    client.add_partitions(topic, 11)
+    client.add_partitions(topic, 11, force=True)
     client.alter_topic(topic, max_record_bytes=50)
     with refused("BATCH_TOO_LARGE"):
         follower.produce(topic, bytes(100))

@@ -319,7 +319,7 @@ async def test_an_open_table_follows_new_partitions(log):
     async with asyncio.timeout(30), log.table("users") as table, aclosing(table.changes()) as changes:
         await table.put(b"first", b"1")
         assert (await anext(changes)).key == b"first"
-        await log.add_partitions("users", 7)
+        await log.add_partitions("users", 7, force=True)
         async with log.producer() as producer:
             await producer.send("users", b"1", b"elsewhere", partition=6)
         assert await table.get(b"elsewhere", consistency="linearizable") == b"1"

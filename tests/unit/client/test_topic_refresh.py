@@ -61,7 +61,7 @@ async def test_the_first_write_after_a_pause_sees_the_change(node, write, monkey
     async with AsyncClient(node.address) as admin, AsyncClient(node.address) as client:
         await admin.create_topic("t", 2)
         assert (await write(client, KEY)).partition == 1
-        await admin.add_partitions("t", 6)
+        await admin.add_partitions("t", 6, force=True)
         age(client, topics.EXPIRY_S)
         assert (await write(client, KEY)).partition == 5
         await admin.delete_topic("t")
@@ -84,7 +84,7 @@ async def test_a_table_puts_a_new_key_where_producers_do(node, monkeypatch):
     async with AsyncClient(node.address) as admin, AsyncClient(node.address) as client:
         await admin.create_topic("t", 2)
         async with client.table("t") as table:
-            await admin.add_partitions("t", 6)
+            await admin.add_partitions("t", 6, force=True)
             age(client, topics.EXPIRY_S)
             assert (await table.put(KEY, b"v", if_unchanged=None)).partition == 5
 

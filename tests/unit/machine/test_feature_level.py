@@ -108,3 +108,31 @@ def test_the_old_size_limit_outlasts_other_changes_of_the_limits(node: MachineOn
 def test_level_4_refuses_the_limit_that_its_release_does_not_know(node: MachineOnLog) -> None:
     node.entry(create("orders"), level=4)
     assert isinstance(node.one(limit(entry_pb2.LOG_RETENTION_OMITS_INDEXES, 1)), Refused)
+
+
+def grow(partitions: int) -> Operations:
+    return (
+        entry_pb2.Operation(add_partitions=entry_pb2.AddPartitions(topic_id=1, partitions=partitions)),
+    ), ()
+
+
+@pytest.mark.parametrize(("level", "has_grown"), [(7, False), (8, True)])
+def test_from_level_8_a_topic_remembers_that_its_keys_have_moved(
+    node: MachineOnLog, level, has_grown
+) -> None:
+    node.entry(create("orders", 1), level=level)
+    node.one(grow(2))
+    assert not node.machine.topics.named("orders").has_grown, "it had no records"
+    node.one(append(1))
+    node.one(grow(3))
+    state = node.machine.snapshot()
+    node.machine.restore(entry_pb2.StateSnapshot.FromString(state).raft_index + 1, state)
+    assert node.machine.topics.named("orders").has_grown == has_grown
+
+
+def test_a_guard_fails_if_partitions_were_added_after_the_leader_checked_it(node: MachineOnLog) -> None:
+    node.entry(create("orders", 1), level=8)
+    guard = expect_end(1, 0)
+    guard[0][0].guard.partition_count = 1
+    node.one(grow(2))
+    assert dict(node.one(together(guard, append(1))).metadata)["guard"] == "partitions"

@@ -58,7 +58,9 @@ class Site:
         return [[(each.partition, each.offset)] for each in records]
 
     async def grow(self, topic):
-        await self.leader.topics.AddPartitions(service_pb2.AddPartitionsRequest(name=topic, partitions=5))
+        await self.leader.topics.AddPartitions(
+            service_pb2.AddPartitionsRequest(name=topic, partitions=5, force=True)
+        )
 
 
 @pytest.fixture(params=["leader", "follower"])

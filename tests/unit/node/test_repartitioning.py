@@ -59,7 +59,7 @@ async def test_submitted_records_reach_the_partitions_of_their_keys(admin, own, 
     told = []
     async with own.producer(on_delivery=lambda error, place: told.append(place), **options) as producer:
         await producer.send("t", b"before")
-        await (admin.add_partitions("t", count) if count > 8 else recreate(admin, count))
+        await (admin.add_partitions("t", count, force=True) if count > 8 else recreate(admin, count))
         deliveries = []
         for number, key in enumerate(KEYS):
             deliveries.append(await producer.submit("t", b"%d" % number, key, {"n": key}))
