@@ -362,7 +362,8 @@ def test_a_topic_keeps_the_id_that_it_got_in_the_first_moment_of_its_cluster(tmp
 def test_configs_report_the_retention_in_effect(tmp_path):
     topics = {
         "default": ({}, "60000", str(1 << 30)),
-        "forever": ({"retention.ms": "-1", "retention.bytes": str(1 << 40)}, "60000", str(1 << 30)),
+        "forever": ({"retention.ms": "-1", "retention.bytes": str(1 << 40)}, "-1", str(1 << 30)),
+        "longer": ({"retention.ms": "90000"}, "90000", str(1 << 30)),
         "shorter": ({"retention.ms": "5000", "retention.bytes": "7"}, "5000", "7"),
         "compacted": ({"cleanup.policy": "compact"}, "-1", "-1"),
     }

@@ -322,8 +322,10 @@ class Oracle:
             for each in self._all
             if each.number > record.number or each.raft_index > record.raft_index
         )
+        is_aging = any(not limits["retention"] for limits in topic.settings.recent)
         return any(limits["cleanup"] == "delete" for limits in topic.settings.recent) and any(
-            0 < limits["log.retention_age"] <= age_ms or 0 < limits["log.retention_bytes"] <= log_bytes
+            (is_aging and 0 < limits["log.retention_age"] <= age_ms)
+            or 0 < limits["log.retention_bytes"] <= log_bytes
             for limits in self.settings.recent
         )
 

@@ -154,6 +154,49 @@ async def test_limits_of_the_log_reach_archive_files(log, tmp_path, setting, val
         assert await table.get(b"ada") == b"NEWEST"
 
 
+async def outlive_the_age_limit(log, tmp_path):
+    """Wait until log.retention_age has deleted a record that is newer than all that exist now."""
+    await log.ensure_topic("other")
+    await log.append("other", b"EXPIRED")
+    await fill(log)
+    await log.set_setting("log.retention_age", "1s")
+    await until(lambda: not is_on_disk(tmp_path, b"EXPIRED"))
+    await passes(log)
+
+
+@pytest.mark.parametrize("is_archived", [False, True])
+@pytest.mark.parametrize("config", [{"retention": "365d"}, {"retention.ms": -1}], ids=str)
+async def test_a_topic_s_retention_overrides_the_log_s_age_limit(log, tmp_path, config, is_archived):
+    await log.create_topic("orders", config=config)
+    await send(log, b"KEPT")
+    if is_archived:
+        await purge(log)
+    await outlive_the_age_limit(log, tmp_path)
+    assert await values(log) == [b"KEPT"]
+    await log.set_setting("log.retention_bytes", "64KiB")  # it protects the disk
+    await fill(log)
+    await until(lambda: not is_on_disk(tmp_path, b"KEPT"))
+
+
+@pytest.mark.parametrize("is_archived", [False, True])
+async def test_the_log_s_age_limit_deletes_a_job_only_when_it_is_done(log, tmp_path, is_archived):
+    await log.create_topic("orders")
+    await send(log, b"DONE")
+    async with log.queue("orders", group="workers") as queue:
+        await (await anext(aiter(queue))).ack()
+    await send(log, b"READY")
+    await log.queue("orders", group="workers").send(b"DELAYED", delay="3s")
+    await log.queue("orders", group="no-worker-yet").send(b"UNJOINED", delay="3s")
+    if is_archived:
+        await purge(log)
+    await outlive_the_age_limit(log, tmp_path)
+    assert await values(log) == [b"READY"]
+    for group, value in (("workers", b"DELAYED"), ("no-worker-yet", b"UNJOINED")):
+        async with asyncio.timeout(20), log.queue("orders", group=group) as queue:
+            jobs = aiter(queue)
+            assert {(await anext(jobs)).value for _ in range(2)} == {b"READY", value}
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("pressure", ["redaction", "key rewrite", "limit"])
 async def test_an_undo_outlives_its_segments(log, tmp_path, pressure):
