@@ -51,7 +51,6 @@ from quorumlog.client.admin.describe_groups import (
     Group,
     GroupSummary,
 )
-from quorumlog.client.admin.groups import seek_warning
 from quorumlog.client.admin.tiering import OffsetRange, TieringStatus
 from quorumlog.client.admin.topic_limits import Cleanup
 from quorumlog.client.admin.trims import TrimPlan
@@ -80,7 +79,7 @@ from quorumlog.client.base.log_relay import log_relay
 from quorumlog.client.base.loop_thread import LoopThread, NextThread
 from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
 from quorumlog.client.base.records import K, Record, RecordBatch, V
-from quorumlog.client.base.surface import Surface, shorten, warn_caller
+from quorumlog.client.base.surface import Surface, shorten
 from quorumlog.client.base.topic_partition import Offsets, TopicPartition
 from quorumlog.client.base.wait_limit import WaitLimit
 from quorumlog.client.connection.connection import Connection
@@ -92,7 +91,10 @@ from quorumlog.client.consumer.evidence import Ending
 from quorumlog.client.consumer.group.options import Commit, OffsetStore, OnPartitions
 from quorumlog.client.consumer.group.subscription import TopicChoice
 from quorumlog.client.consumer.options import After, Consistency, End
-from quorumlog.client.consumer.starts import Moment, Start
+from quorumlog.client.consumer.starts import (
+    Moment,
+    Start,
+)
 from quorumlog.client.producer.deliveries import (
     BatchDelivery,
     Delivery,
@@ -1889,7 +1891,8 @@ class Client(Surface):
         A duration is a timedelta or text such as "7d". A size is a number of bytes or text such as "10GB".
 
         `cleanup`: "compact" retains only the newest record of each key. Retention limits still apply.
-        `retention`, `retention_ms`: the minimum time for which a record is retained.
+        `retention`, `retention_ms`: the minimum time for which a record is retained. It overrides the
+        cluster's `log.retention_age`.
         `retention_bytes`, `retention_records`: how much of each partition's newest data is retained, in
         stored bytes or in records.
         `min_compaction_lag`: records younger than this are never compacted.
@@ -1902,7 +1905,8 @@ class Client(Surface):
         conditional writes nor fail a transaction's expect_unchanged(). The leader then decodes each batch.
         `local_retention`, `local_retention_bytes`: turn tiered storage on. Records that are older, or before
         that many bytes per partition, move to the cluster's `tiering.bucket` and stay readable.
-        `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
+        `config`: options as a mapping. Kafka's names, such as `retention.ms`, have Kafka's meaning; a config
+        that would mean something else here raises UnknownOption.
         Raises TopicExists or InvalidName.
         """
         return self._thread.run(
@@ -1983,9 +1987,10 @@ class Client(Surface):
     def add_partitions(self, name: str, partitions: int, *, force: bool = False) -> Topic:
         """Increase a topic's partition count to `partitions`. Raises UnknownTopic.
 
-        Keys may map to other partitions afterwards. Consumer groups read new partitions from their first
-        record. `force` is required if the topic has the `key_guards` setting (conditional writes by key), or
-        is compacted: the old values of remapped keys then remain in their old partitions.
+        Consumer groups read new partitions from their first record. Most keys move to another partition, so
+        their new records are not ordered after their old ones. The call therefore needs `force` if the topic
+        has records with keys, or is too large to check for them in a few seconds. It also needs it if the
+        topic has `key_guards`, or is compacted: old values then remain in their old partitions.
         """
         return self._thread.run(
             self._client.add_partitions(name, partitions, force=force), _write(self._client)
@@ -2018,16 +2023,15 @@ class Client(Surface):
 
         The records become unreadable immediately.
 
-        `before`: any form of a consumer's `start`, except a negative age. A time over a minute ahead, or an
-        offset beyond the end of every partition, deletes all records after a FutureWarning; pass "latest" if
-        you mean that.
+        `before`: any form of a consumer's `start`; "latest" deletes all records. A position that is probably
+        a mistake raises InvalidRequest: a negative age, a time in the future or without a zone, an offset
+        beyond the end, and an offset without `partition` if the topic has several.
         `dry_run`: delete nothing, and return a TrimPlan. Pass that as `before` to delete exactly its records.
         Raises UnknownTopic, or TopicReplaced if the topic of a plan has been recreated.
         """
-        client = self._client
-        plan, warning = self._thread.call(client._plan_trim, name, before, partition, limit=_reads(client))
-        warn_caller(warning)
-        return plan if dry_run else self._thread.call(client._apply_trim, plan, limit=_write(client))
+        return self._thread.run(
+            self._client.trim_topic(name, before, partition=partition, dry_run=dry_run), _writes(self._client)
+        )
 
     def redact(self, name: str, partition: int, offset: int, *, topic_id: int | None = None) -> Topic:
         """Erase one record permanently, for example personal data. Raises UnknownTopic or InvalidRequest.
@@ -2145,11 +2149,11 @@ class Client(Surface):
         latter applies to all partitions of `topics`, by default those of the group. Records that the
         consumers have already received can no longer be committed.
 
-        A negative age, or an offset beyond a partition's end, raises InvalidRequest. A time over a minute
-        ahead skips all records after a FutureWarning; pass "latest" if you mean that.
+        A position that is probably a mistake raises InvalidRequest: a negative age, a time in the future or
+        without a zone, an offset beyond the end, and one offset for several partitions. "latest" skips all
+        records.
         """
-        warn_caller(seek_warning(to))
-        return self._thread.call(self._client._seek_group, name, to, topics, limit=_write(self._client))
+        return self._thread.run(self._client.seek_group(name, to, topics=topics), _writes(self._client))
 
     def group_offsets_at(
         self, name: str, to: Start, *, topics: Iterable[str] | None = None
@@ -2186,7 +2190,7 @@ class Client(Surface):
         `assignor`: "sticky" moves as few partitions as possible in a rebalance; "range" assigns the same
         partition numbers of several topics to one consumer.
         `expires_after_ms`: delete the group after it has been unused for this long. 0 never deletes it;
-        "default" is 30 days, or 1 day if it never had a partition.
+        "default" deletes it only if that can neither repeat nor skip records.
         `stall_ms`: reassign the partitions of a consumer whose application has not polled for this long, like
         Kafka's `max.poll.interval.ms`. 0, the default, disables this.
 

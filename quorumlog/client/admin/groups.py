@@ -15,14 +15,14 @@ from quorumlog.client.admin.describe_groups import (
     kind_of,
     wire_offsets,
 )
-from quorumlog.client.admin.slips import future_warning, parse_position
+from quorumlog.client.admin.slips import check_offset, parse_position
 from quorumlog.client.base import arguments, errors
-from quorumlog.client.base.surface import Surface, warn_caller
+from quorumlog.client.base.surface import Surface
 from quorumlog.client.base.topic_partition import Offsets, TopicPartition, parse_partition
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.offsets import freshness, offsets_of
 from quorumlog.client.consumer.options import Consistency
-from quorumlog.client.consumer.starts import Start
+from quorumlog.client.consumer.starts import LATEST, Start, StartAt
 from quorumlog.client.queue.view import QueuedRecord, QueuePart, QueueView
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import FOR_EVER_MS
@@ -56,15 +56,10 @@ class AsyncGroupAdmin(Surface):
         latter applies to all partitions of `topics`, by default those of the group. Records that the
         consumers have already received can no longer be committed.
 
-        A negative age, or an offset beyond a partition's end, raises InvalidRequest. A time over a minute
-        ahead skips all records after a FutureWarning; pass "latest" if you mean that.
+        A position that is probably a mistake raises InvalidRequest: a negative age, a time in the future or
+        without a zone, an offset beyond the end, and one offset for several partitions. "latest" skips all
+        records.
         """
-        warn_caller(seek_warning(to))
-        return await self._seek_group(name, to, topics)
-
-    async def _seek_group(
-        self, name: str, to: Start | Offsets, topics: Iterable[str] | None
-    ) -> dict[TopicPartition, int]:
         offsets = to if isinstance(to, Mapping) else await self.group_offsets_at(name, to, topics=topics)
         request = arguments.request(service_pb2.SeekGroupRequest, group=name, offsets=wire_offsets(offsets))
         await self._connection.write(request)
@@ -77,7 +72,14 @@ class AsyncGroupAdmin(Surface):
         where = parse_position(to, "to")
         if topics is None:
             group = await self.describe_group(name)
-            topics = dict.fromkeys(partition.topic for partition in group.partitions)
+            topics = (partition.topic for partition in group.partitions)
+        names = list(dict.fromkeys(topics))
+        if where.offset is not None:
+            how = "pass {(topic, partition): offset}, or a file with --from-file"
+            check_offset(where.offset, await self._offsets_at(names, LATEST), "to", how)
+        return await self._offsets_at(names, where)
+
+    async def _offsets_at(self, topics: Iterable[str], where: StartAt) -> dict[TopicPartition, int]:
         return {
             TopicPartition(topic, number): offset
             for topic in topics
@@ -116,7 +118,7 @@ class AsyncGroupAdmin(Surface):
         `assignor`: "sticky" moves as few partitions as possible in a rebalance; "range" assigns the same
         partition numbers of several topics to one consumer.
         `expires_after_ms`: delete the group after it has been unused for this long. 0 never deletes it;
-        "default" is 30 days, or 1 day if it never had a partition.
+        "default" deletes it only if that can neither repeat nor skip records.
         `stall_ms`: reassign the partitions of a consumer whose application has not polled for this long, like
         Kafka's `max.poll.interval.ms`. 0, the default, disables this.
 
@@ -192,11 +194,6 @@ class AsyncGroupAdmin(Surface):
         """Delete a group and its offsets. Raises UnknownGroup, or GroupNotEmpty if it has members."""
         request = arguments.request(service_pb2.DeleteGroupRequest, group=name)
         await self._connection.write(request)
-
-
-def seek_warning(to: Start | Offsets) -> str | None:
-    """Return the warning that a caller of seek_group() must get first. Raises UnknownOption."""
-    return None if isinstance(to, Mapping) else future_warning(parse_position(to, "to"), "to")
 
 
 def _summary(each: service_pb2.GroupSummary) -> GroupSummary:

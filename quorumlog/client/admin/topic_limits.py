@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final, Literal, TypeAlias
 
+from quorumlog.client.admin.kafka_configs import apply_kafka_meaning
 from quorumlog.client.base.arguments import INT64_MAX, Duration, duration_ms, shown
 from quorumlog.client.base.errors import UnknownOption
 from quorumlog.client.base.options import TOPIC_NAMES, whole_option, with_overrides
@@ -22,6 +23,7 @@ _CLEANUPS: Final[Mapping[object, entry_pb2.Cleanup]] = {
     "delete,compact": entry_pb2.CLEANUP_COMPACT,
 }
 _COUNTS: Final = ("retention_bytes", "retention_records", "max_record_bytes", "local_retention_bytes")
+_PERIODS: Final = ("delete_retention_ms", "min_compaction_lag_ms")  # for these, 0 means "at once"
 _DURATIONS: Final = (
     "retention",
     "min_compaction_lag",
@@ -52,6 +54,17 @@ class TopicLimits:
     local_retention_ms: int | None = None
     local_retention_bytes: int | str | None = None
 
+    def change(
+        self, config: Mapping[str, Any] | None, present: entry_pb2.TopicSettings | None = None
+    ) -> entry_pb2.TopicSettings:
+        """Return these settings and those in `config` as a message. Raises UnknownOption, WrongType.
+
+        `present`: the settings of the topic, if it exists. Some of Kafka's configs depend on them.
+        """
+        change = self.with_config(config).to_message()
+        apply_kafka_meaning(change, config or {}, present or entry_pb2.TopicSettings())
+        return change
+
     def with_config(self, config: Mapping[str, Any] | None) -> TopicLimits:
         """Return a copy with the options in `config` applied. Raises UnknownOption."""
         return with_overrides(self, config or {}, TOPIC_NAMES, others=("name", "partitions"))
@@ -78,8 +91,8 @@ class TopicLimits:
             if isinstance(value, str) and name.endswith("_bytes"):
                 value = _size(name, value)
             if value is not None:
-                # Kafka uses -1 for "no limit".
-                setattr(settings, name, max(0, whole_option(name, value, -1, INT64_MAX)))
+                least = 0 if name in _PERIODS else -1  # Kafka uses -1 for "no limit"
+                setattr(settings, name, max(0, whole_option(name, value, least, INT64_MAX)))
         return settings
 
 

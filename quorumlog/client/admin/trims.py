@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from quorumlog.client.admin.describe import Topic
+from quorumlog.client.admin.describe import Topic, topic_description
+from quorumlog.client.admin.slips import check_offset
 from quorumlog.client.base import arguments, errors
+from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.connection.topic_ids import current_topic, replaced
 from quorumlog.client.consumer.offsets import freshness, look_up
@@ -27,8 +29,9 @@ class TrimPlan:
         return sum(map(len, self.offsets.values()))
 
 
-async def plan_trim(connection: Connection, topic: Topic, where: StartAt, partition: int | None) -> TrimPlan:
+async def plan_trim(connection: Connection, name: str, where: StartAt, partition: int | None) -> TrimPlan:
     """Resolve a position in one partition or in all. Raises InvalidRequest, such as TopicReplaced."""
+    topic = topic_description(await current_topic(connection, name))
     chosen = topic.partitions
     if partition is not None:
         number = arguments.partition_number(partition)
@@ -38,11 +41,10 @@ async def plan_trim(connection: Connection, topic: Topic, where: StartAt, partit
     if where.offset is None:
         fields = {**freshness(connection, "session"), "topic_id": topic.topic_id}
         stops, _ = await look_up(connection, topic.name, [(each.partition, where) for each in chosen], fields)
-    elif partition is not None and where.offset > chosen[0].high_watermark:
-        problem = f"cannot trim to {where.offset}, past the end offset {chosen[0].high_watermark}"
-        raise errors.InvalidRequest(f"{topic.name}/{partition}: {problem}")
-    else:  # the same offset for every partition, whatever its length
-        stops = [min(where.offset, each.high_watermark) for each in chosen]
+    else:
+        ends = {TopicPartition(topic.name, each.partition): each.high_watermark for each in chosen}
+        check_offset(where.offset, ends, "before", "choose its partition with partition=N, or --partition N")
+        stops = [where.offset] * len(chosen)
     pairs = zip(chosen, stops, strict=True)
     return TrimPlan(
         topic,

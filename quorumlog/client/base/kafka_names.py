@@ -82,6 +82,10 @@ INSTEAD: Final = {
     "ssl_context": _TLS,
     "sasl_mechanism": "pass tls=Tls(ca, user=..., password=...) or a certificate to the client",
     # Kafka's topic and broker configs.
+    "max_message_bytes": (
+        "it limits the batches of Kafka producers, and only a Kafka admin client sets it; "
+        "to limit the size of records, use max_record_bytes"
+    ),
     "min_insync_replicas": "a majority of the nodes always acknowledges each write",
     "unclean_leader_election_enable": "only a node with all acknowledged records can become the leader",
     "segment_bytes": "all topics share one log, whose segment size is the node setting log.segment_bytes",

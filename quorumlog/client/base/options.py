@@ -35,7 +35,7 @@ CONSUMER_NAMES = {
     "fetch_message_max_bytes": "max_fetch_bytes",
 }
 
-TOPIC_NAMES = {"cleanup_policy": "cleanup", "max_message_bytes": "max_record_bytes"}
+TOPIC_NAMES = {"cleanup_policy": "cleanup"}
 
 _SIMILARITY_MIN = 0.8  # admits a typo or a missing unit, but not another word
 _MOST = {"max_fetch_bytes": UINT32_MAX, "session_timeout_ms": 600_000}  # what the nodes accept

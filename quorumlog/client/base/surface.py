@@ -14,7 +14,6 @@ that the caller was handling.
 from __future__ import annotations
 
 import sys
-import warnings
 from collections.abc import Callable, Collection
 from functools import wraps
 from inspect import Parameter, isasyncgenfunction, iscoroutinefunction, isgeneratorfunction, signature
@@ -84,16 +83,6 @@ def shorten(error: Exception) -> None:
             error.__cause__.__traceback__ = _theirs(error.__cause__.__traceback__)
     elif error.__traceback__ is not None:  # its first frame is the caller of shorten()
         error.__traceback__ = _theirs(error.__traceback__.tb_next)
-
-
-def warn_caller(message: str | None) -> None:
-    """Emit a message as a FutureWarning at the application's line. Call it in the caller's thread."""
-    if message is None:
-        return
-    level, frame = 1, sys._getframe()
-    while _is_own(frame) and frame.f_back is not None:
-        level, frame = level + 1, frame.f_back
-    warnings.warn(message, FutureWarning, stacklevel=level)
 
 
 def _theirs(traceback: TracebackType | None) -> TracebackType | None:

@@ -86,7 +86,7 @@ def set_(options: Options) -> int:
 
     log.retention_age, log.retention_bytes, log.reclaim_within and log.replay_bytes override the values in the
     nodes' configurations. The VALUE `none` removes a limit, and `default` removes the override.
-    On a terminal, the command asks before it applies a limit that deletes existing records.
+    The command asks before it applies a limit that deletes existing records. A script must pass --yes.
 
     tiering.bucket is the s3://BUCKET/PREFIX for the older records of topics with local_retention, or `none`.
     """

@@ -39,8 +39,9 @@ Without --execute, this is a dry run that shows what would change.
 
 Values of --to:
   start  end   the oldest record; only new records
-  N  +N  -N    offset N; skip the first N records; only the last N records
-  @TIME        the first record appended at TIME or later; see quorumlog consume
+  +N  -N       skip the first N records; only the last N records
+  N            offset N, if there is one partition; otherwise use --from-file
+  @TIME        the first record appended then or later: @-1h, @2025-01-31T12:00Z
 """
 
 

@@ -12,7 +12,6 @@ digits), milliseconds (13 digits or more), or relative to now: -90s, -1h30m, -2d
 from __future__ import annotations
 
 import datetime as dt
-import re
 from dataclasses import dataclass
 from typing import TypeAlias
 
@@ -25,8 +24,6 @@ _EARLIEST = ("start", "beginning", "earliest")
 _LATEST = ("end", "latest")
 _SECONDS_DIGITS = 9  # fewer digits are a date without hyphens, or a mistake
 _MILLISECONDS_DIGITS = 13
-# 2025-01-31-05:00 is five in the morning for Python, and a date with a zone for its author.
-_DATE_WITH_ZONE = re.compile(r"@\d{4}-?\d\d-?\d\d[+-]")
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +105,7 @@ def _end(text: str, start: Bound, now: dt.datetime) -> Bound | None:
 def _moment(text: str, now: dt.datetime) -> dt.datetime | None:
     """Parse a time, or return None if the text is not one."""
     try:
-        if text.isascii() and text.isdecimal() and len(text) >= _SECONDS_DIGITS:
+        if _is_epoch(text):
             seconds = int(text) / 1000 if len(text) >= _MILLISECONDS_DIGITS else int(text)
             return dt.datetime.fromtimestamp(seconds, dt.UTC)
         if text.startswith("-"):
@@ -117,6 +114,10 @@ def _moment(text: str, now: dt.datetime) -> dt.datetime | None:
         return moment if moment.tzinfo is not None else moment.astimezone()
     except (ValueError, OverflowError, OSError):
         return None
+
+
+def _is_epoch(text: str) -> bool:
+    return text.isascii() and text.isdecimal() and len(text) >= _SECONDS_DIGITS
 
 
 def _is_duration(text: str) -> bool:
@@ -154,29 +155,25 @@ def parse_time(text: str | None, option: str) -> dt.datetime | None:
 def parse_place(text: str, option: str) -> Bound:
     """Parse the position up to which records are deleted or skipped. Raises UnknownOption.
 
-    Ambiguous and future times are rejected, because they could select every record: @20200101120000 looks
-    like a date, but is read as milliseconds since 1970.
+    A time in the future or without a zone is refused, because it could select every record: @20200101120000
+    looks like a date, but is read as milliseconds since 1970.
     """
     found = parse_offset(text, option)
     if found.end is not None:
         raise UnknownOption(f"{option}: expected a single position, got {text!r}")
     place = found.start
     if isinstance(place, dt.datetime) and (problem := _why_unsafe(text, place)):
-        advice = "write a time as @2025-01-31T12:00+01:00, or `end` for all records"
+        advice = "write a past time as @2025-01-31T12:00+01:00 or @-1h, or `end` for all records"
         raise UnknownOption(f"{option}: {text} {problem}", hint=advice)
     return place
 
 
 def _why_unsafe(text: str, time: dt.datetime) -> str | None:
-    from quorumlog.client.admin.slips import is_in_future, parse_position
+    from quorumlog.client.admin.slips import is_in_future, is_naive
 
-    if is_in_future(parse_position(time, text)):
+    typed = text[1:].removesuffix(":")
+    if not _is_epoch(typed) and is_naive(typed):
+        return "has no time zone, or no time of day before it"
+    if is_in_future(time.timestamp() * 1000):
         return f"is {time.isoformat(' ', 'seconds')}, in the future"
-    if _DATE_WITH_ZONE.match(text):
-        return "is ambiguous: a date with a time zone also needs a time of day"
-    try:
-        typed = dt.datetime.fromisoformat(text[1:].removesuffix(":"))
-        is_ambiguous = typed.timestamp() != typed.replace(fold=1).timestamp()
-    except (ValueError, OverflowError):  # relative, or seconds since 1970
-        return None
-    return "is ambiguous: local clocks changed at that time" if is_ambiguous else None
+    return None

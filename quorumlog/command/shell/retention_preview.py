@@ -1,8 +1,7 @@
-"""Counts the records that a new retention limit would delete, so that a terminal user can confirm it."""
+"""Counts the records that a new retention limit would delete, so that the user can confirm it."""
 
 from __future__ import annotations
 
-import sys
 import time
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
@@ -22,7 +21,7 @@ _RECORD_BYTES = 4
 
 
 def declined_loss(options: Options, loss: Callable[[AsyncClient], Coroutine[Any, Any, str]]) -> int | None:
-    """On a terminal, ask before a change deletes records. Return the exit code if declined, else None."""
+    """Ask before a change deletes records. Return the exit code if declined, else None."""
     from quorumlog.client.base.errors import PermissionDenied
 
     async def preview() -> int:
@@ -35,7 +34,7 @@ def declined_loss(options: Options, loss: Callable[[AsyncClient], Coroutine[Any,
             print_stderr(text)
         return bool(text)
 
-    if options.yes or not (sys.stdin.isatty() and sys.stderr.isatty()) or not run(preview):
+    if options.yes or not run(preview):
         return None
     return declined(options, "deleting records", "apply the change")
 
@@ -47,7 +46,15 @@ async def topic_loss(client: AsyncClient, topic: Topic, config: dict[str, Any]) 
 
     limits = TopicLimits().with_config(config).to_message()
     name = topic.name
-    expired = await _expired(client, topic, limits.retention_ms)
+    is_compacted = (
+        limits.cleanup == CLEANUP_COMPACT if limits.HasField("cleanup") else topic.cleanup == "compact"
+    )
+    own_age_ms = limits.retention_ms if limits.HasField("retention_ms") else topic.retention_ms
+    # The limits of the whole log begin to apply if the topic loses what has exempted it.
+    is_endless = is_compacted or config.get("retention.ms") == -1
+    is_exposed = not (is_endless or own_age_ms) and (topic.cleanup == "compact" or topic.retention_ms > 0)
+    age_ms = await _log_age_ms(client) if is_exposed else limits.retention_ms
+    expired = await _expired(client, topic, age_ms)
     measures = await client.measure_topic(name) if limits.retention_bytes else ()
     sizes = {each.partition: each.bytes for each in measures}
     exact = count = 0
@@ -69,6 +76,9 @@ async def cluster_loss(client: AsyncClient, key: str, value: str) -> str:
     """Describe what this value of log.retention_age or log.retention_bytes would delete; "" if nothing."""
     from quorumlog.proto.units import duration_us, size_bytes
 
+    topics = [each for each in await client.list_topics() if each.cleanup != "compact" and each.records]
+    if not topics:
+        return ""
     if value == "default":
         return f"{key} reverts to each node's configured value, which may delete records if it is lower"
     is_age = key == "log.retention_age"
@@ -76,10 +86,10 @@ async def cluster_loss(client: AsyncClient, key: str, value: str) -> str:
         limit = duration_us(value) // 1000 if is_age else size_bytes(value)
     except ValueError:  # "none", or a value that the node rejects
         return ""
-    topics = [each for each in await client.list_topics() if each.cleanup != "compact" and each.records]
     total = sum(each.records for each in topics)
     if is_age:
-        count = sum([sum((await _expired(client, each, limit)).values()) for each in topics])
+        aging = [each for each in topics if not each.retention_ms]
+        count = sum([sum((await _expired(client, each, limit)).values()) for each in aging])
     else:
         nodes = (await client.status()).nodes
         size = max(each.log_bytes + _ENTRY_BYTES * (each.log_end - each.log_start) for each in nodes)
@@ -89,6 +99,14 @@ async def cluster_loss(client: AsyncClient, key: str, value: str) -> str:
     return (
         f"this limit deletes {bound} {count:,} of {pluralize(total, 'record')} in all topics" if count else ""
     )
+
+
+async def _log_age_ms(client: AsyncClient) -> int:
+    """Return the cluster's log.retention_age, or 0 if it has none."""
+    from quorumlog.proto.units import duration_us
+
+    (value,) = (each.value for each in await client.settings() if each.key == "log.retention_age")
+    return 0 if value in ("", "none") else duration_us(value) // 1000
 
 
 async def _expired(client: AsyncClient, topic: Topic, age_ms: int) -> dict[int, int]:

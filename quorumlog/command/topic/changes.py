@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import datetime as dt
-import re
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -34,9 +33,6 @@ if TYPE_CHECKING:
     from quorumlog.client.admin.trims import TrimPlan
     from quorumlog.client.aio import AsyncClient
     from quorumlog.command.shell.offset_range import Bound
-
-# 20250131, 20250131120000, and seconds or milliseconds since 1970 for the years 2011 to 2033.
-_LIKE_A_TIME = re.compile(r"20\d\d(0[1-9]|1[0-2])[0-3]\d(\d\d){0,3}|1[3-9]\d{8}(\d{3})?")
 
 _DEFAULTS = {"max_compaction_lag": "7d", "delete_retention": "1d"}  # the client fills these in
 
@@ -95,17 +91,6 @@ async def check_record_limit(client: AsyncClient, config: dict[str, Any]) -> Non
             )
 
 
-def warn_if_unlike_kafka(topic: Topic, config: dict[str, Any]) -> None:
-    """Warn that retention limits apply to a compacted topic too, if it is configured with Kafka's keys."""
-    is_named = config.keys() & {"cleanup.policy", "retention.ms", "retention.bytes"}
-    is_cut = topic.cleanup == "compact" and (topic.retention_ms or topic.retention_bytes)
-    if is_named and is_cut and "delete" not in str(config.get("cleanup.policy")):
-        print_stderr(
-            f"warning: {topic.name}: unlike in Kafka, retention also deletes the newest record of a key;"
-            " to keep it, set retention.ms=-1 and retention.bytes=-1"
-        )
-
-
 def describe_settings(topic: Topic) -> list[str]:
     """Return a topic's non-default settings as KEY=VALUE, in the syntax of --config."""
     settings = {
@@ -141,7 +126,7 @@ def alter(options: Options) -> int:
     """Change a topic's retention and other settings.
 
     Records beyond a new limit become unreadable within seconds. If several limits are set, all of them apply.
-    On a terminal, the command asks before it applies a change that deletes existing records.
+    The command asks before it applies a change that deletes existing records. A script must pass --yes.
     """
     from quorumlog.client.admin.topic_limits import refuse_partitions
 
@@ -163,7 +148,6 @@ async def _alter(config: dict[str, Any], topic_id: int | None, options: Options)
     async with client_of(options) as client:
         await check_record_limit(client, config)
         topic = await client.alter_topic(options.topic, config=config, topic_id=topic_id)
-    warn_if_unlike_kafka(topic, config)
     if not print_structured(topic, options.output):
         print_result(
             f"updated topic {topic.name} ({', '.join(describe_settings(topic)) or 'no retention limit'})"
@@ -190,14 +174,14 @@ async def _alter(config: dict[str, Any], topic_id: int | None, options: Options)
 @click.option(
     "--force",
     is_flag=True,
-    help="proceed even if the topic is compacted or has per-key conditional writes (key_guards), "
-    "although keys may move to other partitions",
+    help="proceed even if the topic has records with keys, is compacted or has per-key conditional writes "
+    "(key_guards), although keys move to other partitions",
 )
 async def add_partitions(options: Options) -> int:
     """Add partitions to a topic.
 
-    A key may then map to a different partition, so its new records are not ordered after its old ones. In a
-    compacted topic the old values of such keys would never be deleted, so this requires --force.
+    A key may then map to a different partition, so its new records are not ordered after its old ones, and
+    compaction never deletes its old values. A topic whose records have keys therefore requires --force.
     """
     async with client_of(options) as client:
         topic = await client.add_partitions(options.topic, options.partitions, force=options.force)
@@ -222,9 +206,15 @@ async def add_partitions(options: Options) -> int:
     "--before",
     required=True,
     metavar="WHERE",
-    help="delete the records before this offset or @TIME; -N keeps the last N records; see `consume -o`",
+    help="delete the records before this offset or @TIME, which needs a zone; -N keeps the last N records, "
+    "and `end` none; see `consume -o`",
 )
-@click.option("--partition", type=whole(0, MAX_INT32), metavar="N", help="only this partition (default: all)")
+@click.option(
+    "--partition",
+    type=whole(0, MAX_INT32),
+    metavar="N",
+    help="only this partition (default: all); required with an offset if the topic has several",
+)
 def trim(options: Options) -> int:
     """Delete the oldest records of a topic. They become unreadable at once."""
     from quorumlog.command.shell.offset_range import parse_place
@@ -244,28 +234,8 @@ def trim(options: Options) -> int:
 
 
 async def _plan(before: Bound, options: Options) -> TrimPlan:
-    """Plan the trim as trim_topic() does, but refuse an offset that looks like a time instead of warning."""
-    from quorumlog.client.admin.describe import topic_description
-    from quorumlog.client.admin.slips import is_beyond, parse_position
-    from quorumlog.client.admin.trims import plan_trim
-    from quorumlog.client.aio import connection_of
-    from quorumlog.client.base.errors import UnknownOption
-    from quorumlog.client.connection.topic_ids import current_topic
-
-    where = parse_position(before, "--before")
     async with client_of(options) as client:
-        connection = connection_of(client)
-        topic = topic_description(await current_topic(connection, options.topic))
-        ends = [
-            each.high_watermark for each in topic.partitions if options.partition in (None, each.partition)
-        ]
-        if _LIKE_A_TIME.fullmatch(options.before) and is_beyond(where, ends):
-            problem = f"{options.before} is an offset beyond the end of {topic.name}, and looks like a time"
-            raise UnknownOption(
-                f"--before: {problem}",
-                hint="write a time as @2025-01-31T12:00, or `end` for all records",
-            )
-        return await plan_trim(connection, topic, where, options.partition)
+        return await client.trim_topic(options.topic, before, partition=options.partition, dry_run=True)
 
 
 async def _trim(plan: TrimPlan, options: Options) -> int:

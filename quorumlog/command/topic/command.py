@@ -33,7 +33,6 @@ from quorumlog.command.topic.changes import (
     config_of,
     describe_settings,
     trim,
-    warn_if_unlike_kafka,
 )
 
 if TYPE_CHECKING:
@@ -80,7 +79,6 @@ async def create(options: Options) -> int:
                     _warn_if_different(created[-1], options.partitions, config)
                 else:
                     created.append(await client.create_topic(name, options.partitions, config=config))
-                warn_if_unlike_kafka(created[-1], config)
     finally:  # if one fails, the topics before it exist
         if created and not print_structured(created, options.output):
             for topic in created:

@@ -155,7 +155,7 @@ async def test_records_are_not_missed_in_silence(source: Log, target: Log) -> No
     await fill(source, 2)
     await copy(source, target)
     await fill(source, 4)
-    await source.trim_topic("t", 5)
+    await source.trim_topic("t", 5, partition=0)
     with pytest.raises(CopyRefused, match="deleted offsets 2 to 4") as raised:
         await copy(source, target)
     warnings: list[str] = []
@@ -168,7 +168,7 @@ async def test_following_finds_new_partitions(
     source: Log, target: Log, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def grow() -> None:
-        await source.add_partitions("t", 3)
+        await source.add_partitions("t", 3, force=True)
         await fill(source, 1, 2)
 
     monkeypatch.setattr(copier, "LOOK_S", 0)

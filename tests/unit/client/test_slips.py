@@ -5,7 +5,6 @@ import datetime as dt
 import pickle
 import sys
 import time
-import warnings
 from typing import NamedTuple
 
 import pytest
@@ -21,29 +20,31 @@ __all__ = ["node", "start_node"]
 RECORDS = 10
 MONTH = dt.timedelta(days=30)
 UNKNOWN = OffsetOutOfRange("without metadata").earliest
-REFUSED, WARNED = "refused", "warned"
+NOW = dt.datetime.now(dt.UTC)
 
 
 class Slip(NamedTuple):
     position: object
     text: str | None  # the same on the command line, which refuses it
-    trim: str
-    seek: str
+    advice: str = "expected"  # a part of the error's text
 
 
 SLIPS = {
-    "a negative age": Slip(-MONTH, "@--30d", REFUSED, REFUSED),
-    "an age without its sign": Slip("30d", "@30d", REFUSED, REFUSED),
-    "a time in the future": Slip(dt.datetime.now(dt.UTC) + MONTH, "@2099-01-01", WARNED, WARNED),
-    "a date in the future": Slip("2099-01-01", "@20990101120000", WARNED, WARNED),
-    "epoch milliseconds": Slip(1_700_000_000_000, "1700000000000", WARNED, REFUSED),
-    "epoch seconds": Slip(1_700_000_000, "1700000000", WARNED, REFUSED),
-    "epoch seconds as a float": Slip(1_700_000_000.5, "1700000000.5", REFUSED, REFUSED),
-    "a date as a number": Slip(20250131, "20250131", WARNED, REFUSED),
-    "the highest number": Slip(sys.maxsize, None, WARNED, REFUSED),
-    "an unknown offset": Slip(UNKNOWN, None, REFUSED, REFUSED),
-    "an empty value": Slip("", "", REFUSED, REFUSED),
-    "a missing value": Slip(None, None, REFUSED, REFUSED),
+    "a negative age": Slip(-MONTH, "@--30d", "-30d"),
+    "an age without its sign": Slip("30d", "@30d"),
+    "a time in the future": Slip(NOW + MONTH, "@2099-01-01T00:00Z", '"latest"'),
+    "a date in the future": Slip("2099-01-01", "@20990101120000", "time zone"),
+    "a naive time": Slip(NOW.replace(tzinfo=None) - MONTH, "@2020-01-31T12:00", "time zone"),
+    "a naive time as text": Slip("2020-01-31T12:00", "@2020-01-31", "time zone"),
+    "epoch milliseconds": Slip(1_700_000_000_000, "1700000000000", "never a time"),
+    "epoch seconds": Slip(1_700_000_000, "1700000000", "never a time"),
+    "epoch seconds as a float": Slip(1_700_000_000.5, "1700000000.5"),
+    "a date as a number": Slip(20250131, "20250131", "never a time"),
+    "the offset after the end": Slip(RECORDS + 1, str(RECORDS + 1), '"latest"'),
+    "the highest number": Slip(sys.maxsize, None, '"latest"'),
+    "an unknown offset": Slip(UNKNOWN, None),
+    "an empty value": Slip("", ""),
+    "a missing value": Slip(None, None),
 }
 
 
@@ -68,7 +69,7 @@ async def client(request, node):
         yield client
 
 
-async def test_a_call_refuses_each_slip_or_warns_before_it_changes_anything(client):
+async def test_a_call_refuses_each_slip_before_it_changes_anything(client):
     await fill(client)
     calls = {
         "trim": lambda position: client.trim_topic("orders", position),
@@ -78,9 +79,7 @@ async def test_a_call_refuses_each_slip_or_warns_before_it_changes_anything(clie
     }
     for name, slip in SLIPS.items():
         for kind, call in calls.items():
-            expected = slip.trim if kind in ("trim", "dry run") else slip.seek
-            # The tests turn warnings into errors, so a warning ends the call, too.
-            with pytest.raises(FutureWarning if expected == WARNED else InvalidRequest):
+            with pytest.raises(InvalidRequest, match=slip.advice):
                 await call(slip.position)
             assert await lost(client) == (0, 0), f"{kind} with {name}"
 
@@ -89,7 +88,7 @@ async def test_a_command_refuses_each_slip(node):
     async with AsyncClient(node.address) as client:
         await fill(client)
         commands = "topic trim orders --yes --before", "group seek orders --execute --to"
-        for text in (slip.text for slip in SLIPS.values() if slip.text is not None):
+        for text in ("2", *(slip.text for slip in SLIPS.values() if slip.text is not None)):
             for command in commands:
                 assert await asyncio.to_thread(exit_code, [*command.split(), text, "-s", node.address])
                 assert await lost(client) == (0, 0), f"{command} {text}"
@@ -102,38 +101,43 @@ def exit_code(arguments):
         return ended.code
 
 
-async def test_after_the_warning_a_slip_still_means_all_records(client):
-    for number, slip in enumerate(each for each in SLIPS.values() if each.trim == WARNED):
-        name = await fill(client, f"orders{number}")
-        with pytest.warns(FutureWarning, match='"latest"'):
-            assert (await client.trim_topic(name, slip.position)).records == 0
-        if slip.seek == WARNED:
-            with pytest.warns(FutureWarning, match='"latest"'):
-                assert (await client.seek_group(name, slip.position))[name, 0] == RECORDS
-
-
-async def test_meant_positions_get_no_warning(client):
+async def test_a_time_half_a_minute_ahead_is_in_the_future(client):
     await fill(client)
-    soon = dt.datetime.now(dt.UTC) + dt.timedelta(seconds=30)  # another host's clock may be ahead
-    meant = {"latest": 12, RECORDS: 12, 5: 7, -1: 10, "+1": 2, MONTH: 0, "-30d": 0, soon: 12, "earliest": 0}
+    with pytest.raises(InvalidRequest, match="future"):
+        await client.trim_topic("orders", dt.datetime.now(dt.UTC) + dt.timedelta(seconds=30))
+
+
+async def test_an_offset_applies_to_only_one_partition(client):
+    await fill(client)
+    with pytest.raises(InvalidRequest, match="partition=N"):
+        await client.trim_topic("orders", 2)  # both partitions have this offset
+    with pytest.raises(InvalidRequest, match=r"\(topic, partition\): offset"):
+        await client.seek_group("orders", 2)
+    assert await lost(client) == (0, 0)
+    await client.seek_group("orders", {("orders", 0): 3})
+    await client.trim_topic("orders", 2, partition=0)
+    assert await lost(client) == (2, 3)
+
+
+async def test_meant_positions_are_accepted(client):
+    await fill(client)
+    now = dt.datetime.now(dt.UTC) + dt.timedelta(milliseconds=500)  # another host's clock may be ahead
+    meant = {"latest": 12, 0: 0, -2: 8, "+1": 2, MONTH: 0, "-30d": 0, now: 12, "2020-01-31T12:00Z": 0}
     for position, records in meant.items():
         assert (await client.trim_topic("orders", position, dry_run=True)).records == records
+        assert sum((await client.group_offsets_at("orders", position)).values()) == records
     assert await lost(client) == (0, 0)
 
 
-def test_the_warning_names_the_line_of_the_call(tmp_path):
-    async def trim_async():
-        async with quorumlog.open_async(tmp_path) as log:
-            await log.trim_topic("orders", 5)
-
-    with warnings.catch_warnings(record=True, action="always") as caught:
-        with quorumlog.open(tmp_path) as log:
-            log.create_topic("orders")
-            log.commit_offsets("group", {("orders", 0): 0})
-            log.trim_topic("orders", 5)
-            log.seek_group("group", "2099-01-01")
-        asyncio.run(trim_async())
-    assert [each.filename for each in caught if each.category is FutureWarning] == [__file__] * 3
+def test_an_embedded_log_takes_an_offset_for_its_only_partition(tmp_path):
+    with quorumlog.open(tmp_path) as log:
+        log.create_topic("orders")
+        log.producer().send_many("orders", [b"record"] * 3)
+        log.commit_offsets("group", {("orders", 0): 0})
+        with pytest.raises(InvalidRequest, match="past the end offset 3"):
+            log.trim_topic("orders", 4)
+        assert log.seek_group("group", 3) == {("orders", 0): 3}
+        assert log.trim_topic("orders", 2).records == 1
 
 
 async def test_a_plan_deletes_its_own_records_and_no_later_ones(client):

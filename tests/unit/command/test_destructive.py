@@ -2,12 +2,14 @@
 
 import asyncio
 import pty
+import time
 
 import pytest
 
 from quorumlog.command.shell.retention_preview import cluster_loss, topic_loss
 from tests.support.command.running import COMMAND, run, start
 from tests.support.node.fixtures import client, node, start_node
+from tests.support.waiting import until
 
 __all__ = ["client", "node", "start_node"]
 
@@ -33,17 +35,15 @@ async def test_seek_from_a_file_moves_only_the_named_topic(node, client, tmp_pat
 async def test_trim_counts_first_and_refuses_a_date_without_its_at_sign(node, client):
     trim = "-s", node.address, "topic", "trim", "a", "--before"
     assert "a: deleting 2 of 3 records, before 2\n" in (await run(None, *trim, "2")).err
-    assert "looks like a time" in (await run(None, *trim, "20200101", "--yes")).err
+    assert "never a time" in (await run(None, *trim, "20200101", "--yes")).err
     assert (await client.describe_topic("a")).records == 3
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "time", ["@2020-10-25T02:30", "@2020-03-29T02:30", "@2020-01-31-05:00", "@2999-01-01"]
-)
-async def test_seek_refuses_an_ambiguous_or_future_time(node, client, time):
+@pytest.mark.parametrize("typed", ["@2020-10-25T02:30", "@2020-01-31-05:00", "@2999-01-01T00:00Z"])
+async def test_seek_refuses_an_ambiguous_or_future_time(node, client, typed):
     await client.commit_offsets("g", {("a", 0): 1})
-    seek = "-s", node.address, "group", "seek", "g", "--execute", "--to", time
+    seek = "-s", node.address, "group", "seek", "g", "--execute", "--to", typed
     process = await start(None, *seek, more={"TZ": "CET-1CEST,M3.5.0,M10.5.0/3"})
     await process.communicate()
     assert process.returncode == 2
@@ -70,9 +70,52 @@ async def test_a_limit_that_deletes_records_asks_on_a_terminal(node, client, typ
     assert (await client.describe_topic("a")).retention_records == limit
 
 
-async def test_a_limit_needs_no_confirmation_without_a_terminal(node, client):
-    done = await run(None, "-s", node.address, "topic", "alter", "a", "-c", "retention_records=1")
+async def a_second_old(client):
+    """Wait until the records of the fixture's topics are that old."""
+    appended_ms = (await client.read("b", 2)).append_time_ms
+    await until(lambda: time.time() * 1000 > appended_ms + 1_001)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "topic alter a -c retention_records=1",
+        "topic alter a -c cleanup=compact",
+        "cluster config set log.retention_age 1s",
+    ],
+)
+async def test_a_limit_that_deletes_records_needs_yes_without_a_terminal(node, client, command):
+    await a_second_old(client)
+    before = await client.describe_topic("a"), await client.settings()
+    done = await run(None, "-s", node.address, *command.split())
+    assert (done.code, "needs --yes" in done.err) == (2, True)
+    assert (await client.describe_topic("a"), await client.settings()) == before
+    assert (await run(None, "-s", node.address, *command.split(), "--yes")).code == 0
+
+
+@pytest.mark.parametrize(
+    "command", ["topic alter a -c retention=1h", "cluster config set log.retention_age 1h"]
+)
+async def test_a_limit_that_deletes_nothing_needs_no_confirmation(node, client, command):
+    done = await run(None, "-s", node.address, *command.split())
     assert (done.code, done.err) == (0, "")
+
+
+async def test_removing_what_exempts_a_topic_from_the_cluster_s_limit_is_counted(client):
+    longer = await client.alter_topic("a", retention="1h")
+    compacted = await client.alter_topic("b", cleanup="compact")
+    await a_second_old(client)
+    assert not await cluster_loss(client, "log.retention_age", "1s")
+    await client.set_setting("log.retention_age", "1s")
+    assert "deletes 3 of 3" in await topic_loss(client, longer, {"retention": "0s"})
+    assert "3 of 3" in await topic_loss(client, compacted, {"cleanup": "delete"})
+    assert not await topic_loss(client, longer, {"retention.ms": -1})
+
+
+async def test_the_cli_refuses_kafka_s_names_with_another_meaning(node):
+    create = "topic create t -c cleanup.policy=compact -c retention.ms=1000"
+    done = await run(None, "-s", node.address, *create.split())
+    assert (done.code, "cleanup.policy=compact,delete" in done.err) == (2, True)
 
 
 async def test_alter_refuses_a_partition_count_and_names_the_command(node, client):

@@ -30,25 +30,6 @@ async def test_an_option_without_effect_gets_a_warning(node, client, words, warn
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("commands", "warns"),
-    [
-        (["create t -c cleanup.policy=compact -c retention.ms=1000"], True),
-        (["create t -c cleanup=compact", "alter t -c retention.bytes=1000"], True),
-        (["create t -c retention=1d", "alter t -c cleanup.policy=compact"], True),
-        (["create t -c cleanup.policy=compact,delete -c retention.ms=1000"], False),
-        (["create t -c cleanup.policy=compact -c retention.ms=-1"], False),
-        (["create t -c cleanup=compact -c retention=1d"], False),
-    ],
-)
-async def test_kafkas_names_get_a_warning_if_they_delete_more_than_in_kafka(node, commands, warns):
-    for words in commands:
-        done = await run(None, "-s", node.address, "topic", *words.split())
-        assert done.code == 0
-    assert ("unlike in Kafka" in done.err) == warns
-
-
-@pytest.mark.slow
 async def test_a_record_limit_is_refused_or_holds(node, start_node):
     create = "topic", "create", "t", "-c", "max_record_bytes=2MB"
     assert "at most 1MiB" in (await run(None, "-s", node.address, *create)).err

@@ -97,7 +97,7 @@ async def test_a_leader_moves_the_starts(start_node: StartNode, monkeypatch: pyt
         altered = await client.alter_topic("orders", retention_records=10)
         assert (altered.retention_ms, altered.retention_records) == (86_400_000, 10)
         await settled(client, [0, 20])
-        await client.alter_topic("orders", config={"retention.ms": -1, "retention.bytes": 0})
+        await client.alter_topic("orders", config={"retention.ms": -1, "retention.bytes": -1})
         again = await client.alter_topic("orders", retention_records=0, config={"cleanup.policy": "delete"})
         assert (again.retention_ms, again.retention_bytes, again.retention_records) == (0, 0, 0)
 
@@ -130,11 +130,11 @@ async def test_a_topic_is_trimmed(start_node: StartNode) -> None:
 
         await client.trim_topic("orders", 3, partition=1)
         assert await starts() == [0, 3]
-        await client.trim_topic("orders", 8)  # one partition is shorter
+        await client.trim_topic("orders", "+5")  # one partition is shorter
         assert await starts() == [5, 8]
         await client.trim_topic("orders", -4)
         assert await starts() == [5, 16]
-        with pytest.raises(InvalidRequest, match="trim to 21, past the end offset 20"):
+        with pytest.raises(InvalidRequest, match="21 is past the end offset 20"):
             await client.trim_topic("orders", 21, partition=1)
         with pytest.raises(UnknownPartition):
             await client.trim_topic("orders", 0, partition=2)
@@ -199,7 +199,7 @@ async def test_trimmed_records_are_dead_bytes(start_node: StartNode, monkeypatch
     async with AsyncClient(node.address) as client:
         whole, _ = await client.measure_topic("orders")
         assert whole.dead_bytes == 0
-        await client.trim_topic("orders", 10)
+        await client.trim_topic("orders", 10, partition=0)
         half, other = await client.measure_topic("orders")
         assert 0 < half.dead_bytes == whole.bytes - half.bytes <= whole.bytes // 2
         assert other.dead_bytes == 0

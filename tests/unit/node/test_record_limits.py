@@ -13,7 +13,7 @@ FITS, LONG = b"x" * 100, b"x" * 101
 
 async def test_a_record_beyond_its_topic_s_limit_is_refused_alone(node: LocalNode) -> None:
     async with AsyncClient(node.address) as client, client.producer() as producer:
-        topic = await client.create_topic("orders", config={"max.message.bytes": 100})
+        topic = await client.create_topic("orders", max_record_bytes=100)
         assert topic.max_record_bytes == 100
         deliveries = [await producer.submit("orders", FITS)]
         with pytest.raises(
