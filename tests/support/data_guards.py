@@ -15,12 +15,12 @@ DATA_GUARDS = {
     "unit/backup": "*",
     "unit/embedded": "cleaning* closing failure redactions rewind",
     "unit/node": (
-        "cleaner compaction copies cursors directory encryption last_records m*_batches outcomes planner "
-        "retention verify*"
+        "cleaner compaction copies cursors directory encryption group_expiry last_records m*_batches outcomes "
+        "planner retention verify*"
     ),
     "unit/client": (
         "core evidence exit_flush histories interruptions leaving mixed_batches outcomes producer slips "
-        "topic_ids"
+        "added_partitions kafka_configs topic_ids"
     ),
     "unit/command": "destructive",
     "explore": "kept_seeds",
