@@ -15,7 +15,7 @@ import json
 import os
 import sqlite3
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from quorumlog.client import Client, JsonDeserializer, QuorumlogError, Record
@@ -43,15 +43,15 @@ class Table:
         """Close the database."""
         self._database.close()
 
-    def next_offset(self, topic: str, partition: int) -> int:
-        """Return the offset to continue at; 0 for a new table."""
+    def next_offset(self, topic: str, partition: int) -> int | None:
+        """Return the offset to continue at; None for a new table."""
         found = self._database.execute(
             "SELECT next FROM offsets WHERE topic = ? AND partition = ?", (topic, partition)
         ).fetchone()
-        return found[0] if found else 0
+        return found[0] if found else None
 
-    def apply(self, changes: Iterable[Change]) -> None:
-        """Apply changes and save the next offset, in one transaction."""
+    def apply(self, changes: Iterable[Change], offsets: Mapping[tuple[str, int], int]) -> None:
+        """Apply changes and save the next offsets, in one transaction."""
         with self._database as transaction:
             for change in changes:
                 key = (change.key or b"").decode()
@@ -60,26 +60,23 @@ class Table:
                 else:
                     content = json.dumps(change.value)
                     transaction.execute("INSERT OR REPLACE INTO rows VALUES (?, ?)", (key, content))
-                transaction.execute(
-                    "INSERT OR REPLACE INTO offsets VALUES (?, ?, ?)",
-                    (change.topic, change.partition, change.offset + 1),
-                )
+            rows = [(*partition, offset) for partition, offset in offsets.items()]
+            transaction.executemany("INSERT OR REPLACE INTO offsets VALUES (?, ?, ?)", rows)
 
 
 def feed(topic: str, table: Table, *, follow: bool) -> int:
     """Apply all changes; return their number. `follow`: also wait for new ones."""
     count = 0
     with Client(os.environ.get("QUORUMLOG_SERVERS", "localhost:9650")) as client:
-        partitions = client.describe_topic(topic).partitions
         end = None if follow else "latest"
         with client.consumer(topic, end=end, value_deserializer=JsonDeserializer()) as consumer:
-            for each in partitions:
-                # If retention has deleted changes that this program has not read, continue after them.
-                at = max(table.next_offset(topic, each.partition), each.start_offset)
-                consumer.seek(topic, each.partition, at)
+            for partition in consumer.assignment():
+                # If changes were deleted before this program read them, the next read raises an error.
+                if (offset := table.next_offset(*partition)) is not None:
+                    consumer.seek(*partition, offset)
             while not consumer.finished:
                 changes = consumer.getmany(timeout_ms=WAIT_MS, max_records=AT_ONCE)
-                table.apply(changes)
+                table.apply(changes, {each: consumer.position(*each) for each in consumer.assignment()})
                 count += len(changes)
     return count
 

@@ -1604,7 +1604,7 @@ class GroupOffset(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., granted_at: _Optional[int] = ..., metadata: _Optional[str] = ..., created_ms: _Optional[int] = ..., restored_ends: _Optional[_Mapping[int, int]] = ..., gap_start: _Optional[int] = ...) -> None: ...
 
 class GroupMessage(_message.Message):
-    __slots__ = ("welcome", "alive", "give", "give_back", "lost", "committed", "jobs", "lost_jobs", "settled")
+    __slots__ = ("welcome", "alive", "give", "give_back", "lost", "committed", "jobs", "lost_jobs", "settled", "deleted_jobs")
     WELCOME_FIELD_NUMBER: _ClassVar[int]
     ALIVE_FIELD_NUMBER: _ClassVar[int]
     GIVE_FIELD_NUMBER: _ClassVar[int]
@@ -1614,6 +1614,7 @@ class GroupMessage(_message.Message):
     JOBS_FIELD_NUMBER: _ClassVar[int]
     LOST_JOBS_FIELD_NUMBER: _ClassVar[int]
     SETTLED_FIELD_NUMBER: _ClassVar[int]
+    DELETED_JOBS_FIELD_NUMBER: _ClassVar[int]
     welcome: MemberWelcome
     alive: MemberAlive
     give: PartitionsGiven
@@ -1623,7 +1624,8 @@ class GroupMessage(_message.Message):
     jobs: JobsGiven
     lost_jobs: JobRanges
     settled: MemberSettled
-    def __init__(self, welcome: _Optional[_Union[MemberWelcome, _Mapping]] = ..., alive: _Optional[_Union[MemberAlive, _Mapping]] = ..., give: _Optional[_Union[PartitionsGiven, _Mapping]] = ..., give_back: _Optional[_Union[PartitionsGiven, _Mapping]] = ..., lost: _Optional[_Union[PartitionsGiven, _Mapping]] = ..., committed: _Optional[_Union[MemberCommitted, _Mapping]] = ..., jobs: _Optional[_Union[JobsGiven, _Mapping]] = ..., lost_jobs: _Optional[_Union[JobRanges, _Mapping]] = ..., settled: _Optional[_Union[MemberSettled, _Mapping]] = ...) -> None: ...
+    deleted_jobs: JobRanges
+    def __init__(self, welcome: _Optional[_Union[MemberWelcome, _Mapping]] = ..., alive: _Optional[_Union[MemberAlive, _Mapping]] = ..., give: _Optional[_Union[PartitionsGiven, _Mapping]] = ..., give_back: _Optional[_Union[PartitionsGiven, _Mapping]] = ..., lost: _Optional[_Union[PartitionsGiven, _Mapping]] = ..., committed: _Optional[_Union[MemberCommitted, _Mapping]] = ..., jobs: _Optional[_Union[JobsGiven, _Mapping]] = ..., lost_jobs: _Optional[_Union[JobRanges, _Mapping]] = ..., settled: _Optional[_Union[MemberSettled, _Mapping]] = ..., deleted_jobs: _Optional[_Union[JobRanges, _Mapping]] = ...) -> None: ...
 
 class MemberWelcome(_message.Message):
     __slots__ = ("member_id", "heartbeat_ms", "group_id", "settings")

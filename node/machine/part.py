@@ -11,7 +11,7 @@ from typing import Any, Final, Generic, TypeAlias, TypeVar, cast
 from google.protobuf.message import Message
 
 from quorumlog.node.machine.result import OperationResult, Refused
-from quorumlog.proto import entry_pb2
+from quorumlog.proto import entry_pb2, stamp
 from quorumlog.proto.features import Feature
 from quorumlog.storage.format.offset_index import ActiveOffsetIndex, PartitionKey
 
@@ -25,7 +25,7 @@ P = TypeVar("P", bound="Part")
 Saved: TypeAlias = Callable[[entry_pb2.StateSnapshot], Iterable[bytes]]
 STEP: Final = b""
 
-STAMP_BITS: Final = 12  # the low bits of a stamp number the commands within an entry
+STAMP_BITS: Final = stamp.BITS
 
 
 class Context:

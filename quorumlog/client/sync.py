@@ -87,7 +87,6 @@ from quorumlog.client.connection.endpoints import Route
 from quorumlog.client.connection.tls import Tls
 from quorumlog.client.consumer.consumer import WAIT_MS, AsyncConsumer, count_of
 from quorumlog.client.consumer.cursor import OnGap
-from quorumlog.client.consumer.evidence import Ending
 from quorumlog.client.consumer.group.options import Commit, OffsetStore, OnPartitions
 from quorumlog.client.consumer.group.subscription import TopicChoice
 from quorumlog.client.consumer.options import After, Consistency, End
@@ -486,10 +485,11 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
     ) -> None:
         self._thread.end(self._consumer.__aexit__(kind, error, trace), _must_run(self._consumer))
 
-    def __iter__(self) -> Consumer[K, V]:
+    def __iter__(self) -> Iterator[Record[K, V]]:
         forking.notice_fork()
-        self._handover.is_looping = True
-        return self
+        _begin_loop(self)
+        # islice() calls iter() on its argument, which must not begin another loop.
+        return self if self._consumer._options.group is None else iter(self.__next__, None)
 
     def __next__(self) -> Record[K, V]:
         while True:
@@ -520,10 +520,9 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
     def close(self) -> None:
         """Close the consumer. In a group, first commit the records that are known to be processed.
 
-        After a `break` out of a loop over the consumer, the last record or partly read batch is not
-        committed, and will be redelivered. A `with` block that ends normally does commit such a record.
+        The last record or batch that you received is redelivered, unless you have called commit(). The same
+        applies at the end of a `with` block.
         """
-        self._handover.conclude(Ending.of_close())
         self._thread.end(self._consumer.close(), _must_run(self._consumer))
 
     def getone(self) -> Record[K, V]:
@@ -563,6 +562,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         `merged`: keep small batches together if the node has merged them. This is the fastest way to read.
         The records of a batch can then differ in their `append_times_ms`.
         """
+        _begin_loop(self)
         while (batch := self.getbatch(merged=merged)) is not None:
             yield batch
 
@@ -663,6 +663,13 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         A time is a datetime, milliseconds since the Unix epoch, or an age such as "-1h30m" or a timedelta.
         """
         return self._thread.run(self._consumer.offsets_for_times(times), _read(self._consumer))
+
+
+def _begin_loop(consumer: Consumer[Any, Any]) -> None:
+    handover, twin = consumer._handover, consumer._consumer
+    if handover.is_looping and handover.is_watched and not twin._closed:
+        consumer._thread.call(twin._begin_loop_in_thread)
+    handover.is_looping = True
 
 
 def _let_go(thread: LoopThread, consumer: AsyncConsumer[Any, Any] | AsyncQueue[Any, Any]) -> None:
@@ -786,8 +793,8 @@ class Processor(Surface, Generic[K, V]):
     Requesting the next batch commits the previous batch's results and offsets in one transaction. If that
     fails, or the partitions have been reassigned, nothing is written and the records are redelivered.
 
-    If you leave the loop early, the last batch is committed only if it was iterated to its end and the `with`
-    block ends without an exception.
+    If you leave this loop, or a loop over the batch, before its end, the batch's results are discarded and
+    its records are redelivered. To keep them, call commit() first.
     """
 
     def __init__(self, thread: LoopThread, processor: AsyncProcessor[K, V]) -> None:
@@ -829,6 +836,15 @@ class Processor(Surface, Generic[K, V]):
         """
         self._batch = batch = self._thread.run(self._processor._after(self._batch))
         return batch
+
+    def commit(self) -> None:
+        """Commit the current batch with its results now. Call it before you leave the loop.
+
+        If the commit fails, nothing is written, and the batch's records are redelivered.
+        """
+        self._thread.run(
+            self._processor.commit()
+        )  # no limit: it must not read on before the outcome is known
 
     def drop(self) -> None:
         """Discard the results of the current batch, so that its records are redelivered."""
@@ -1369,7 +1385,6 @@ class Client(Surface):
 
     def close(self) -> None:
         """Flush and close all producers and consumers, then disconnect. Raises the errors of flush()."""
-        self._client._conclude_consumers()
         with _then_callbacks(_callbacks_of(self._client)):
             self._thread.end(self._client.close(), _must_run(self._client))
 
@@ -1520,7 +1535,7 @@ class Client(Surface):
         max_buffered_bytes: int = 16 * MIB,
         max_fetch_bytes: int = MIB,
         reverse: bool = False,
-        strict: bool = False,
+        strict: bool = True,
         key_deserializer: Callable[[bytes], K] | None = None,
         value_deserializer: Callable[[bytes], V] | None = None,
         group: str | None = None,
@@ -1555,7 +1570,8 @@ class Client(Surface):
         `max_buffered_bytes`, `max_fetch_bytes`: the size of the prefetch buffer, and of one fetch.
         `reverse`: read each partition from `end` back to `start`, newest record first. This needs no extra
         memory.
-        `strict`: raise DeletesMissed if compaction may have removed a tombstone before it was read.
+        `strict`: raise DeletesMissed if compaction may have removed a tombstone before it was read. Pass
+        False if you keep no state by key.
         `key_deserializer`, `value_deserializer`: convert bytes to a key or value. They are not called for
         None.
         `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
@@ -1566,8 +1582,9 @@ class Client(Surface):
         the whole name; both also match future topics. `config` accepts Kafka's `group_id`,
         `enable_auto_commit` and `auto_offset_reset`.
 
-        `commit`: "after" marks a record as processed when you request the next one (at-least-once); "manual"
-        when you call commit(); "before" commits up to 1,000 records before you receive them (at-most-once).
+        `commit`: "after" marks a record as processed when you request the next one or call commit()
+        (at-least-once); "manual" only when you call commit();
+        "before" commits up to 1,000 records before you receive them (at-most-once).
         `commit_interval_ms`: how often "after" commits to the cluster.
         `session_timeout_ms`: a consumer that sends no heartbeat for this long loses its partitions. Without
         `instance_id`, one whose connection breaks has five seconds to reconnect.
@@ -1577,7 +1594,8 @@ class Client(Surface):
         `on_revoked`: called before a rebalance releases partitions, which waits for it; not at close().
         `on_lost`: called with partitions that another consumer may already own.
         `on_gap`: a plain function, called when retention has deleted records that the group had not read. It
-        takes the partition, the first missing offset and the first available one. The default logs a warning.
+        takes the partition, the first missing offset and the first available one. Without it, a read raises
+        OffsetOutOfRange once for each such range, and the group then continues after it.
         `offsets`: stores the group's offsets in your own database; see SqlOffsets.
         Raises UnknownOption, which suggests the closest valid name.
         """
@@ -1682,6 +1700,8 @@ class Client(Surface):
         value_deserializer: Callable[[bytes], V] | None = None,
         key_serializer: Callable[[Any], bytes] | None = None,
         value_serializer: Callable[[Any], bytes] | None = None,
+        strict: bool = True,
+        on_gap: OnGap | None = None,
     ) -> Processor[K, V]:
         """Create an exactly-once consume-transform-produce loop. See also consumer() and producer().
 
@@ -1702,6 +1722,8 @@ class Client(Surface):
                 value_deserializer=value_deserializer,
                 key_serializer=key_serializer,
                 value_serializer=value_serializer,
+                strict=strict,
+                on_gap=on_gap,
             ),
         )
 
@@ -1717,6 +1739,8 @@ class Client(Surface):
         instance_id: str = "",
         session_timeout_ms: int = 30_000,
         idle_ms: int | None = None,
+        strict: bool = True,
+        on_gap: OnGap | None = None,
     ) -> None:
         """Call `handler(record, results)` for each record of a consumer group, until cancelled.
 
@@ -1743,6 +1767,8 @@ class Client(Surface):
                 instance_id=instance_id,
                 session_timeout_ms=session_timeout_ms,
                 idle_ms=idle_ms,
+                strict=strict,
+                on_gap=on_gap,
             )
         )
 
@@ -1758,6 +1784,7 @@ class Client(Surface):
         idle_ms: int | None = None,
         key_deserializer: Callable[[bytes], K] | None = None,
         value_deserializer: Callable[[bytes], V] | None = None,
+        on_gap: OnGap | None = None,
     ) -> Queue[K, V]:
         """Create a work queue, whose workers share the records of `topics` as jobs. See also consumer().
 
@@ -1766,6 +1793,8 @@ class Client(Surface):
         dead-letter topic. Without the topic, it is retried indefinitely. If the group already has another
         value, that value is kept and a warning is logged; change it with configure_group().
         `idle_ms`: stop when no job has arrived for this long and the leader has none. None never stops.
+        `on_gap`: called in one worker when retention or a trim has deleted jobs that were not completed. The
+        worker logs a warning with or without it.
         """
         return Queue(
             self._thread,
@@ -1780,6 +1809,7 @@ class Client(Surface):
                 idle_ms=idle_ms,
                 key_deserializer=key_deserializer,
                 value_deserializer=value_deserializer,
+                on_gap=on_gap,
             ),
         )
 

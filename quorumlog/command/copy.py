@@ -62,7 +62,9 @@ once.
     help="also copy this consumer group's position, so it can resume on the target; may be repeated",
 )
 @click.option(
-    "--skip-missing", is_flag=True, help="continue if the source has deleted records that were not copied yet"
+    "--skip-missing",
+    is_flag=True,
+    help="continue if the source has deleted records or tombstones that were not copied yet",
 )
 @click.option(
     "-z",

@@ -9,17 +9,19 @@ from typing import Final
 
 from quorumlog.client.admin.describe import Topic
 from quorumlog.client.aio import AsyncClient, connection_of
-from quorumlog.client.base.errors import GuardFailed, OffsetOutOfRange, UnknownGroup
+from quorumlog.client.base.errors import DeletesMissed, GuardFailed, OffsetOutOfRange, UnknownGroup
 from quorumlog.client.base.records import Record
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.consumer.consumer import AsyncConsumer
-from quorumlog.client.consumer.history import diverged
+from quorumlog.client.consumer.cursor import Cursor
+from quorumlog.client.consumer.history import Mark, diverged
 from quorumlog.client.producer.options import CODECS
 from quorumlog.client.transaction.content import Placed
 from quorumlog.client.transaction.transactor import Conditions, Transactor
-from quorumlog.copying.ledger import GAPS, OTHER_NAME, POSITIONS, CopyRefused, Ledger, Position
+from quorumlog.copying.ledger import GAPS, OTHER_NAME, POSITIONS, Checkpoint, CopyRefused, Ledger, Position
 from quorumlog.proto import batch, batch_pb2, entry_pb2, service_pb2
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, MIB, TRANSACTION_BATCHES_MAX
+from quorumlog.proto.token import Token
 
 LOOK_S: Final = 5.0  # between checks for new partitions in the source
 _RECORDS_AT_ONCE: Final = 10_000
@@ -40,10 +42,12 @@ _OVERHEAD_BYTES: Final = 16  # of a record or a header in a body
 class Step:
     """The records that `quorumlog copy` writes in one transaction, and the offsets at which to resume."""
 
-    def __init__(self, before: Mapping[int, Position]) -> None:
+    def __init__(self, before: Mapping[int, Position], began: Mapping[int, int]) -> None:
         self.after: dict[int, Position] = {}
         self.count = 0
         self._before = before
+        self._began = began
+        self._passed: dict[int, Checkpoint] = {}
         self._size = 0
         self._records: dict[int, list[batch.Record]] = {}
         self._last: dict[int, Record] = {}
@@ -66,13 +70,26 @@ class Step:
         self.count += 1
         return True
 
+    def pass_gap(self, number: int, checkpoint: Checkpoint) -> None:
+        """Renew the checkpoint of a partition that has no new record."""
+        self.after[number], self._passed[number] = self._before[number], checkpoint
+
+    @property
+    def checkpoints(self) -> dict[int, Checkpoint]:
+        """The checkpoints of the partitions in `after`."""
+        last = self._last.items()
+        return self._passed | {
+            number: Checkpoint(Mark.after(each), self._began[number]) for number, each in last
+        }
+
     def batches(self, ledger: Ledger, codec: batch_pb2.Codec, now_ms: int) -> list[Placed]:
         """Encode the copied records for the target topic, and their checkpoints for the checkpoint topic."""
         placed = [_placed(ledger.copy.name, number, each, codec) for number, each in self._records.items()]
         positions = {number: [position] for number, position in self.after.items()}
+        checkpoints = self.checkpoints
         for kind, entries in ((POSITIONS, positions), (GAPS, self._gaps)):
             records = [
-                ledger.record(kind, number, each, now_ms, self._last[number])
+                ledger.record(kind, number, each, now_ms, checkpoints[number])
                 for number, each in entries.items()
             ]
             if records:
@@ -103,7 +120,9 @@ class CopyPlan:
     new_name: str
     groups: Sequence[str] = ()  # their offsets are set after the copy
     follow: bool = False
-    skip_missing: bool = False  # continue if the source has deleted records that were not copied yet
+    skip_missing: bool = (
+        False  # continue if the source has deleted records or tombstones that were not copied
+    )
     compression: str = "none"
 
 
@@ -120,6 +139,7 @@ class Copier:
         self._target = target
         self._plan = plan
         self._warn = warn
+        self._began: dict[int, int] = {}  # see Checkpoint
         # Not client.transaction(): it may add headers of a trace, and takes no record above 1 MiB.
         self._transactor = Transactor(connection_of(target))
 
@@ -174,7 +194,11 @@ class Copier:
         return ledger
 
     async def _copy(self, topic: Topic, ledger: Ledger) -> bool:
-        """Copy from the last checkpoint on. Return False if the source was recreated or gained partitions."""
+        """Copy from the last checkpoint on. Return False if it must resume, as after a source change."""
+        now_index = int(Token(self._source.session_token))
+        for number in range(len(topic.partitions)):
+            began = ledger.checkpoints[number].began if number in ledger.checkpoints else now_index
+            self._began[number] = max(began, self._began.get(number, 0))
         async with self._source.consumer(
             topic.name,
             partitions=range(len(topic.partitions)),  # the copy needs a new one first
@@ -185,8 +209,9 @@ class Copier:
             now = await self._describe()
             if _shape(now) != _shape(topic):
                 return False
-            await self._resume(consumer, now)
-            if partitions := await diverged(connection_of(self._source), topic.name, ledger.marks):
+            await self._resume(consumer, now, ledger)
+            marks = {number: each.mark for number, each in ledger.checkpoints.items()}
+            if partitions := await diverged(connection_of(self._source), topic.name, marks):
                 problem = f"source {topic.name}/{partitions[0]} was rolled back after its records were copied"
                 raise CopyRefused(problem, hint=OTHER_NAME)
             look_s = time.monotonic() + LOOK_S
@@ -195,6 +220,10 @@ class Copier:
                     await self._write(await consumer.getmany(max_records=_RECORDS_AT_ONCE), ledger)
                 except OffsetOutOfRange as error:
                     await self._skip_gap(consumer, topic, error)
+                except DeletesMissed as error:
+                    await self._skip_tombstones(error)
+                    return False
+                await self._pass_gaps(consumer, topic, ledger)
                 if self._plan.follow and time.monotonic() >= look_s:
                     if _shape(await self._describe()) != _shape(topic):
                         return False
@@ -209,8 +238,31 @@ class Copier:
         self._warn(error.message)
         await consumer.seek(topic.name, int(error.metadata["partition"]), error.earliest)
 
-    async def _resume(self, consumer: AsyncConsumer, topic: Topic) -> None:
-        for number, (offset, _) in self.positions.items():
+    async def _skip_tombstones(self, error: DeletesMissed) -> None:
+        problem = f"source {error.message}, so the copy may have keys that the source has deleted"
+        if not self._plan.skip_missing:
+            raise CopyRefused(
+                problem, hint=f"{OTHER_NAME}; to keep those keys, use --skip-missing"
+            ) from error
+        self._warn(problem)
+        await self._describe()  # the session token then covers the compaction
+        self._began[int(error.metadata["partition"])] = int(Token(self._source.session_token))
+
+    async def _pass_gaps(self, consumer: AsyncConsumer, topic: Topic, ledger: Ledger) -> None:
+        """Note removed tombstones after the last copied records, or the next run would report them."""
+        step = Step(self.positions, self._began)
+        for number, checkpoint in ledger.checkpoints.items():
+            resumes_at = max(checkpoint.mark.offset, checkpoint.read_until)
+            if resumes_at < _cursor(consumer, topic, number).needs_began_until:
+                read_until = await consumer.position(topic.name, number)
+                if read_until > resumes_at:
+                    step.pass_gap(number, Checkpoint(checkpoint.mark, self._began[number], read_until))
+        if step.after:
+            await self._commit(step, ledger)
+
+    async def _resume(self, consumer: AsyncConsumer, topic: Topic, ledger: Ledger) -> None:
+        for number, (copied, _) in self.positions.items():
+            offset = max(copied, ledger.checkpoints[number].read_until)
             partition, place = topic.partitions[number], f"{topic.name}/{number}"
             if offset > partition.high_watermark:
                 problem = (
@@ -224,13 +276,14 @@ class Copier:
                     raise CopyRefused(problem, hint="to skip the deleted records, use --skip-missing")
                 self._warn(problem)
             await consumer.seek(topic.name, number, max(offset, partition.start_offset))
+            _cursor(consumer, topic, number).began = self._began[number]
 
     async def _write(self, records: Sequence[Record], ledger: Ledger) -> None:
-        step = Step(self.positions)
+        step = Step(self.positions, self._began)
         for record in records:
             while not step.add(record):
                 await self._commit(step, ledger)
-                step = Step(self.positions)
+                step = Step(self.positions, self._began)
         if step.count:
             await self._commit(step, ledger)
 
@@ -239,6 +292,7 @@ class Copier:
         deadline = connection_of(self._target).deadline()
         await self._transactor.commit(batches, Conditions(step.guards(ledger)), deadline)
         self.positions |= step.after
+        ledger.checkpoints |= step.checkpoints
         self.copied += step.count
 
     async def _group_offsets(self, name: str) -> dict[int, int]:
@@ -260,6 +314,12 @@ class Copier:
         if ahead := {place: at for place, at in wanted.items() if at > there.get(place, -1)}:
             await self._target.commit_offsets(name, ahead)
         self.groups[name] = {place.partition: max(at, there.get(place, 0)) for place, at in wanted.items()}
+
+
+def _cursor(consumer: AsyncConsumer, topic: Topic, number: int) -> Cursor:
+    cursor = consumer._core.cursors[TopicPartition(topic.name, number)]
+    assert isinstance(cursor, Cursor), "a copy does not read in reverse"
+    return cursor
 
 
 def _shape(topic: Topic) -> tuple[int, int]:

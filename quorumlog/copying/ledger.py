@@ -4,7 +4,7 @@
     partition 1, key ID/PARTITION/OFFSET   the same pair for records that follow a gap in the source's offsets
 
 ID is the target topic's id, so a recreated topic starts without checkpoints. Resuming reads only partition 0,
-which compaction keeps short.
+which compaction keeps short. Its records also have the fields of a Checkpoint.
 """
 
 from __future__ import annotations
@@ -15,7 +15,6 @@ from typing import Final, NamedTuple
 
 from quorumlog.client.admin.describe import Topic
 from quorumlog.client.aio import AsyncClient
-from quorumlog.client.base import records
 from quorumlog.client.base.errors import QuorumlogError, UnknownTopic
 from quorumlog.client.consumer.history import Mark
 from quorumlog.proto.batch import Record
@@ -38,6 +37,14 @@ class Position(NamedTuple):
     target: int = 0
 
 
+class Checkpoint(NamedTuple):
+    """What a run knows of a source partition besides its Position."""
+
+    mark: Mark  # after the last copied record, to detect a rollback of the source
+    began: int  # the source's Raft index when copying began; see the consumer's Cursor.began
+    read_until: int = 0  # beyond the mark if compaction had removed the records after it
+
+
 class Ledger:
     """Reads and encodes the checkpoints of `quorumlog copy`, which map source offsets to target offsets."""
 
@@ -45,7 +52,7 @@ class Ledger:
         """Track the checkpoints of target topic `copy`. `origin` identifies the source cluster and topic."""
         self.name = f"{copy.name}.copy-positions"
         self.copy = copy
-        self.marks: dict[int, Mark] = {}  # of the positions in the source, after open()
+        self.checkpoints: dict[int, Checkpoint] = {}  # by partition, after open()
         self._client = client
         self._origin = origin
 
@@ -62,15 +69,17 @@ class Ledger:
         return {partition: position async for partition, position in self._read(POSITIONS)}
 
     def record(
-        self, kind: int, partition: int, positions: Sequence[Position], now_ms: int, last: records.Record
+        self, kind: int, partition: int, positions: Sequence[Position], now_ms: int, checkpoint: Checkpoint
     ) -> Record:
         """Encode (source offset, target offset) pairs as a checkpoint record of `quorumlog copy`.
 
         With `kind` POSITIONS, a pair says where to resume copying. With GAPS, each locates the record after a
-        gap in the source. The timestamps of `last`, the last copied record, serve to detect source rollbacks.
+        gap in the source.
         """
         key = f"{self.copy.topic_id}/{partition}" + (f"/{positions[0].source}" if kind == GAPS else "")
-        content = {"origin": self._origin, "positions": positions, "times": Mark.after(last)[1:]}
+        content = {"origin": self._origin, "positions": positions, "times": checkpoint.mark[1:]}
+        if kind == POSITIONS:
+            content |= {"began": checkpoint.began, "read_until": checkpoint.read_until}
         value = json.dumps(content, separators=(",", ":"))
         return Record(value.encode(), key.encode(), timestamp_ms=now_ms)
 
@@ -94,7 +103,8 @@ class Ledger:
                     value = json.loads(record.value or b"")
                     origin = value["origin"]
                     positions = [Position(int(source), int(target)) for source, target in value["positions"]]
-                    times = [int(each) for each in value.get("times", [0])][:2]
+                    times = [int(each) for each in value.get("times", [0]) if each is not None][:2]
+                    began, read_until = int(value.get("began", 0)), int(value.get("read_until", 0))
                 except (ValueError, KeyError, TypeError):
                     raise self._foreign() from None
                 if topic_id != self.copy.topic_id:
@@ -104,7 +114,9 @@ class Ledger:
                     raise CopyRefused(problem, hint=OTHER_NAME)
                 for position in positions:
                     if kind == POSITIONS:
-                        self.marks[partition] = Mark(position.source, *times)
+                        self.checkpoints[partition] = Checkpoint(
+                            Mark(position.source, *times), began, read_until
+                        )
                     yield partition, position
 
     def _foreign(self) -> CopyRefused:

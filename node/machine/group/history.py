@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from quorumlog.node.machine.part import Context
 
 MAX_EVENTS: Final = 32
+_GONE: Final = " records are gone"
 
 
 class Event(NamedTuple):
@@ -69,6 +70,15 @@ def events_of(history: History) -> list[Fields]:
     return list(_all_events(history))[-MAX_EVENTS:]
 
 
+def lost_count(event: Event) -> int:
+    """Return how many records the group has skipped in a trim's event, or 0 for any other event."""
+    return (
+        int(event.reason.removesuffix(_GONE))
+        if event.kind == "skipped" and event.reason.endswith(_GONE)
+        else 0
+    )
+
+
 def _all_events(history: History) -> Iterator[Fields]:
     for count, fields, trimmed in history:
         if not trimmed:
@@ -76,4 +86,4 @@ def _all_events(history: History) -> Iterator[Fields]:
             continue
         numbers = array("Q", trimmed)
         for partition, records in zip(numbers[:count], numbers[count:], strict=True):
-            yield *fields, partition, 1, f"{records} records are gone"
+            yield *fields, partition, 1, f"{records}{_GONE}"

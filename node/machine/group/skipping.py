@@ -32,11 +32,27 @@ class Starts(NamedTuple):
         return cls(topic.topic_id, stored, packed(array("Q", stored)), Masks(len(stored)))
 
 
-def skip_deleted(group: Group, topics: Iterable[Starts], context: Context, *, notes_gaps: bool) -> bool:
+class QueueSkip(NamedTuple):
+    """A trim that has deleted jobs of a queue. It is for the leader, and no part of the replicated state."""
+
+    group_id: int
+    topic_id: int
+    offsets: array[int]  # a copy of `Ownership.offsets` from before the trim
+    starts: Sequence[int]  # see Starts.stored
+
+
+def skip_deleted(
+    group: Group,
+    topics: Iterable[Starts],
+    context: Context,
+    *,
+    notes_gaps: bool,
+    skips: list[QueueSkip] | None,
+) -> bool:
     """Advance the group's offsets in these topics to their starts. Return whether any has moved.
 
     With GAP_STOP, the group also stops reading those partitions. With `notes_gaps`, it remembers the skipped
-    offsets, so that a partition's next owner is told.
+    offsets, so that a partition's next owner is told. A queue's skips are added to `skips`.
     """
     is_ordered = group.kind == entry_pb2.GROUP_ORDERED
     stops = is_ordered and group.settings.on_gap == entry_pb2.GAP_STOP
@@ -56,6 +72,8 @@ def skip_deleted(group: Group, topics: Iterable[Starts], context: Context, *, no
             group.bump_epoch(context, len(numbers))
         if is_ordered and notes_gaps:  # an earlier gap that no commit has passed keeps its start
             assign(ownership.gap_starts, masks.zero(packed(ownership.gap_starts), among=behind), offsets)
+        if not is_ordered and skips is not None:
+            skips.append(QueueSkip(group.group_id, starts.topic_id, ownership.offsets[:], starts.stored))
         assign(ownership.offsets, behind, starts.packed)
         if ownership.settled:
             _pass_completed_jobs(ownership, numbers)

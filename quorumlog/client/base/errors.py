@@ -539,13 +539,17 @@ class NoRecord(QuorumlogError):
 
 
 class DeletesMissed(QuorumlogError):
-    """A `strict` consumer of a compacted topic may have missed tombstones for values that it has read.
+    """A consumer of a compacted topic may have missed tombstones for values that it has read.
 
-    It fell behind by more than the topic's `delete_retention`. Discard what it has read, and start over.
+    It fell behind by more than the topic's `delete_retention`. Discard what it has read, and start over. The
+    partition does not advance until then, in a group too.
     """
 
     code = "DELETES_MISSED"
-    default_hint = "discard the state built from this topic, and read it again from the start"
+    default_hint = (
+        "discard the state built from this topic, and read it again from the start (in a group, after "
+        "`quorumlog group seek GROUP --to start --execute`); if you keep no such state, pass strict=False"
+    )
 
 
 class DataDamaged(QuorumlogError):

@@ -21,6 +21,7 @@ from typing import Final, Generic, NamedTuple, TypeAlias, cast
 
 from quorumlog.client.base.errors import (
     DeserializationFailed,
+    OffsetOutOfRange,
     QuorumlogError,
     TopicReplaced,
     UnknownPartition,
@@ -80,6 +81,9 @@ class Failures:
                 kept.append((other, why))
         self._errors = kept
         return same, error
+
+    def __iter__(self) -> Iterator[tuple[TopicPartition, QuorumlogError]]:
+        return iter(self._errors)
 
     def drop(self, partition: TopicPartition) -> None:
         """Discard a partition's pending fetch errors."""
@@ -293,6 +297,13 @@ class ConsumerCore(Generic[K, V]):
             for partition in partitions:
                 self._start(partition)
         return error
+
+    def find_gap(self) -> tuple[TopicPartition, OffsetOutOfRange] | None:
+        """Return a partition whose next records were deleted, and its fetch error. A seek discards that."""
+        for partition, error in self._failures or ():
+            if isinstance(error, OffsetOutOfRange) and error.earliest > self.position(partition):
+                return partition, error
+        return None
 
     # For the user.
 

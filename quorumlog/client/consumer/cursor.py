@@ -66,7 +66,12 @@ class Cursor:
     fence: int = 0  # see Record
     on_gap: OnGap | None = None  # called for records that retention deleted; if None, they are an error
     strict: bool = False  # raise if a tombstone may have been missed
-    began: Token | None = None  # of its first response, if that was for the partition's first record
+    # The Raft index at which the reader began to read this partition, maybe in an earlier run; 0: unknown. It
+    # has no value whose tombstone was the only record of its key by then, so it may miss such a tombstone.
+    began: int = 0
+    is_new: bool = True  # the next response sets `began`, unless the cursor resumes at an offset
+    began_at: int | None = None  # the offset of the response that did
+    needs_began_until: int = 0  # a reader that resumes before this offset must know `began`
     last_delivered: int | None = None  # see order.py
     gap: range = field(init=False)  # offsets that are known to have no records: see watch_gap()
     topic_partition: TopicPartition = field(init=False)
@@ -106,7 +111,17 @@ class Cursor:
         moved.token, moved.high_watermark = self.token, self.high_watermark
         moved.topic_id, moved.on_gap, moved.fence = self.topic_id, self.on_gap, self.fence
         moved.strict, moved.gap = self.strict, self.gap
+        moved.began, moved.is_new, moved.began_at = self.began, self.is_new, self.began_at
+        moved.needs_began_until = self.needs_began_until
         return moved
+
+    def note_seek(self, before: int, *, is_offset: bool) -> None:
+        """Reconsider `began` in a copy that the application has moved here from the offset `before`."""
+        self.is_new = True
+        if not is_offset:  # it starts over, so what it has read before no longer counts
+            self.began_at, self.needs_began_until = None, 0
+        elif self.began_at is not None and not self.began_at <= self.position <= before:
+            self.began, self.began_at = 0, None  # it resumes the work of an earlier reader
 
     def watch_gap(self, offset: int) -> None:
         """Let `gap` begin at `offset`. It grows while the position moves on from there without a record."""
@@ -139,23 +154,32 @@ class Cursor:
 
     def fetched_until(self, offset: int, start_offset: int, high_watermark: int, token: Token) -> None:
         """Note that a fetch stream has sent the records before `offset`, with their partition's bounds."""
-        if self.strict and self.began is None:
-            self.began = token if self.fetched <= start_offset else NO_TOKEN
+        if self.is_new:
+            self._begin(start_offset, token)
         self.fetched = offset
         self.may_begin_later = False
         self.high_watermark = high_watermark
         self.token = token
 
+    def _begin(self, start_offset: int, token: bytes) -> None:
+        """Note the first response. A reader that asks for whatever is retained has read no value yet."""
+        self.is_new = False
+        if self.strict and (self.fetched <= start_offset or self.may_begin_later):
+            self.began, self.began_at = int(Token(token)), self.fetched
+
     def _check_deletes(self, response: service_pb2.FetchResponse) -> None:
         """Raise DeletesMissed if compaction may have removed tombstones for values that were already read."""
-        if self.began is None:
-            is_first = self.fetched <= response.start_offset
-            self.began = Token(response.token) if is_first else NO_TOKEN
-        if response.deletes_since and not self.began.covers(response.deletes_since):
+        if self.is_new:
+            self._begin(response.start_offset, response.token)
+        if not response.deletes_since:
+            return
+        if self.began < int(Token(response.deletes_since)):
             place = f"{self.topic}/{self.partition}"
             raise errors.DeletesMissed(
-                f"{place}: tombstones after offset {self.fetched} were removed before they were read"
+                f"{place}: tombstones after offset {self.fetched} were removed before they were read",
+                metadata={"topic": self.topic, "partition": str(self.partition)},
             )
+        self.needs_began_until = response.high_watermark
 
     def begin_later(self, earliest: int, *, is_lost: bool = False) -> bool:
         """Skip missing records up to `earliest`, if this cursor may. Return whether it moved.

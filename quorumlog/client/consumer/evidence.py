@@ -1,26 +1,21 @@
-"""Decides whether a closing auto-commit consumer may commit the last record or batch that it returned.
+"""Detects that the application has left a loop over a batch early.
 
-All earlier records count as processed, because the application asked for more. For the last result:
+A record or batch counts as processed only when the application asks for the next one, or commits. How a
+consumer is closed proves nothing: a `break` before the work, a caught exception and a finished job all look
+the same. Nor does a full pass over a batch, which may only have copied it.
 
-- After an exception, it is never committed, and so is redelivered.
-- A batch is committed if it was iterated to its end.
-- A single record is committed if the consumer's `with` block ended normally, but not on a plain close().
-
-A program that reads only once per run would then risk never advancing. So after a consumer's only read, it
-also commits a record that was read outside a loop, or a batch whose records were all accessed by index.
+An unfinished pass does prove something: the application has not handled the rest of the batch. So that rest
+is redelivered, even if the application asks for the next batch.
 """
 
 from __future__ import annotations
 
 import logging
-import sys
-import threading
-from collections.abc import Iterable, Iterator, Sequence, Sized
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import fields
-from enum import Enum
-from itertools import chain
+from itertools import chain, compress, repeat
 from operator import length_hint
-from typing import Any, SupportsIndex, TypeVar
+from typing import Any, TypeVar
 
 from quorumlog.client.base.records import Record, RecordBatch
 
@@ -29,112 +24,70 @@ log = logging.getLogger("quorumlog.client")
 _Item = TypeVar("_Item")
 
 
-class Ending(Enum):
-    """How a consumer was closed: at the normal end of its `with` block, by close(), or by an exception."""
-
-    BLOCK = "the consumer's `with` block ended normally"
-    CLOSE = "close() was called"
-    FAILURE = "the consumer was closed because of an exception"
-
-    @classmethod
-    def of_block(cls, error: BaseException | None) -> Ending:
-        return cls.BLOCK if error is None else cls.FAILURE
-
-    @classmethod
-    def of_close(cls) -> Ending:
-        """Return why a consumer is being closed: FAILURE during or after an exception, otherwise CLOSE."""
-        has_crashed = hasattr(sys, "last_value") and not threading.main_thread().is_alive()  # in `atexit`
-        return cls.FAILURE if has_crashed or sys.exc_info()[0] is not None else cls.CLOSE
-
-
 class Traversal:
-    """Tracks how much of a batch the application has read. `records` may be filled afterwards."""
+    """Tracks the application's latest pass over a batch. A pass begins when it yields its first item."""
 
-    __slots__ = ("_indexed", "_is_finished", "_items", "_records")
+    __slots__ = ("_count", "_left")
 
-    def __init__(self, records: Sized) -> None:
-        self._records = records
-        self._is_finished: bool | None = None  # of the latest iteration; None: there was none
-        self._indexed: set[int] = set()
-        self._items: Iterator[Any] = iter(())  # of the latest iteration
+    def __init__(self) -> None:
+        self._left: Iterator[Any] | None = None  # knows how many items are left; None: no pass is unfinished
+        self._count = 0  # of the items in that pass; 0 if they are not in the batch's order
 
-    def over(self, items: Iterator[_Item]) -> Iterator[_Item]:
-        """Wrap an iterator over the batch's records, to detect whether it is consumed to its end."""
-        self._is_finished, self._items = False, items
-        return chain(items, self._finish())
+    def over(self, items: Iterator[_Item], count: int, left: Iterator[Any] | None = None) -> Iterator[_Item]:
+        """Wrap an iterator over a batch, with `count` as above. `left` has its length, if it has none."""
+        return chain(self._note(items if left is None else left, count), items, self._note(None, 0))
 
-    def _finish(self) -> Iterator[Any]:
-        self._is_finished = True
+    def _note(self, left: Iterator[Any] | None, count: int) -> Iterator[Any]:
+        self._left, self._count = left, count
         yield from ()
 
-    def index(self, index: SupportsIndex | slice) -> None:
-        """Record which items the application has accessed as `batch[index]`."""
-        if isinstance(index, slice):
-            self._indexed.update(range(len(self._records))[index])
-        else:
-            self._indexed.add(index.__index__() % len(self._records))
-
     @property
-    def progress(self) -> tuple[int, int]:
+    def progress(self) -> int | None:
         """A value that changes whenever the application reads more of the batch, for stall detection."""
-        return length_hint(self._items), len(self._indexed)
+        return None if (left := self._left) is None else length_hint(left)
 
     @property
-    def is_untouched(self) -> bool:
-        return self._is_finished is None and not self._indexed
-
-    def is_complete(self, *, is_first: bool) -> bool:
-        """Return whether the application has iterated over the whole batch.
-
-        For a consumer's first batch (`is_first`), accessing every record by index also counts.
-        """
-        if self._is_finished is None:
-            return is_first and len(self._indexed) >= len(self._records)
-        return self._is_finished
+    def left_at(self) -> int | None:
+        """The index of the first record that an unfinished pass may not have processed, or None."""
+        return None if (left := self.progress) is None else max(0, self._count - left - 1)
 
 
 class TraversedList(list[_Item]):
-    """A list of records that tracks whether the application has read them all, for auto-commit."""
+    """A batch's records, or one of its columns, as a list that tracks the passes over it."""
 
-    def __init__(self, items: Iterable[_Item], traversal: Traversal) -> None:
+    def __init__(self, items: Sequence[_Item], traversal: Traversal) -> None:
         super().__init__(items)
+        self._original = items
         self._traversal = traversal
 
     def __iter__(self) -> Iterator[_Item]:
-        return self._traversal.over(super().__iter__())
+        is_in_order = not isinstance(self._original, list) or self == self._original  # it may be sorted
+        return self._traversal.over(super().__iter__(), len(self) if is_in_order else 0)
 
     def __reversed__(self) -> Iterator[_Item]:
-        return self._traversal.over(super().__reversed__())
-
-    def __getitem__(self, index: Any) -> Any:
-        found = super().__getitem__(index)
-        self._traversal.index(index)
-        return found
-
-    def pop(self, index: SupportsIndex = -1) -> _Item:
-        found = super().pop(index)
-        if not self:
-            self._traversal.index(slice(None))
-        return found
+        return self._traversal.over(super().__reversed__(), 0)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return list, (list(self),)
+        return list, (self.copy(),)
 
 
 class TraversedBatch(RecordBatch):
-    """A RecordBatch that tracks whether the application has read all its records, for auto-commit."""
+    """A RecordBatch that tracks the passes over its records and columns.
+
+    zip() exhausts only its first argument, so every column is tracked: any of them may end a pass.
+    """
 
     _traversal: Traversal
 
     @classmethod
     def of(cls, batch: RecordBatch, traversal: Traversal) -> TraversedBatch:
-        made = cls(*(getattr(batch, field.name) for field in fields(RecordBatch)))
+        made = cls(*_fields_of(batch))
         object.__setattr__(made, "_traversal", traversal)
         return made
 
     def __new__(cls, *arguments: Any, **keywords: Any) -> TraversedBatch:
         made = object.__new__(cls)
-        object.__setattr__(made, "_traversal", Traversal(range(sys.maxsize)))  # a copy proves nothing
+        object.__setattr__(made, "_traversal", Traversal())  # nobody looks at the passes over a copy
         return made
 
     @property
@@ -146,8 +99,26 @@ class TraversedBatch(RecordBatch):
         keys = super().keys
         return None if keys is None else TraversedList(keys, self._traversal)
 
+    @property
+    def offsets(self) -> Sequence[int]:
+        return TraversedList(super().offsets, self._traversal)
+
+    @property
+    def timestamps_ms(self) -> Sequence[int]:
+        return TraversedList(super().timestamps_ms, self._traversal)
+
+    @property
+    def append_times_ms(self) -> Sequence[int]:
+        return TraversedList(super().append_times_ms, self._traversal)
+
     def records(self) -> Iterator[Record]:
-        return self._traversal.over(super().records())
+        left = repeat(True, len(self))
+        records = compress(RecordBatch(*_fields_of(self)).records(), left)
+        return self._traversal.over(records, len(self), left)
+
+
+def _fields_of(batch: RecordBatch) -> Iterable[Any]:
+    return (getattr(batch, field.name) for field in fields(RecordBatch))
 
 
 def warn_of_no_progress(count: int) -> None:
@@ -155,8 +126,20 @@ def warn_of_no_progress(count: int) -> None:
     log.warning(
         (
             "%d record(s) will be redelivered, because the consumer closed without knowing whether they "
-            "were processed. To have them committed, iterate over each batch to its end, and break out of a "
-            "loop over single records only inside a `with` block"
+            "were processed; call commit() when they are"
         ),
         count,
+    )
+
+
+def warn_of_left_loop(topic: str, partition: int, offset: int) -> None:
+    """Warn that a running consumer returns records again, because the loop that had them was left."""
+    log.warning(
+        (
+            "%s/%d is redelivered from offset %d, because a loop was left before its end; if its records "
+            "are processed, call commit() before you read on"
+        ),
+        topic,
+        partition,
+        offset,
     )

@@ -10,12 +10,7 @@ from typing import Any, Generic, TypeAlias, TypeVar
 
 from quorumlog.client.base.records import K, Record, RecordBatch, V
 from quorumlog.client.base.topic_partition import TopicPartition
-from quorumlog.client.consumer.evidence import (
-    Ending,
-    Traversal,
-    TraversedBatch,
-    TraversedList,
-)
+from quorumlog.client.consumer.evidence import Traversal, TraversedBatch, TraversedList
 
 _Item = TypeVar("_Item")
 _Delivery: TypeAlias = Record[K, V] | RecordBatch | list[Record[K, V]]
@@ -52,24 +47,20 @@ class Handover(Generic[K, V]):
 
     __slots__ = (
         "_batch",
-        "_is_concluded",
-        "_traversal",
         "first",
         "in_flight",
         "is_looping",
         "is_watched",
-        "lacks_progress",
         "records",
+        "traversal",
         "unread",
     )
 
     def __init__(self) -> None:
         self.is_watched = False  # the consumer auto-commits, so it tracks what the user reads
-        self.is_looping = False  # the program has begun a `for` over single records
+        self.is_looping = False  # the program has begun a loop over records or batches
         self.first: Record[K, V] | RecordBatch | None = None  # the consumer's very first delivery
-        self._traversal: Traversal | None = None  # of the latest batch
-        self._is_concluded = False
-        self.lacks_progress = False  # the application exited normally without processing its first delivery
+        self.traversal: Traversal | None = None  # of `given`, if that is a batch
         self.in_flight: deque[_Delivery[K, V] | None] = deque([None], maxlen=1)  # holds `given`
         self._batch: deque[RecordBatch] = deque()  # a new one for each batch
         self.records: deque[Record[K, V]] = deque()
@@ -169,38 +160,25 @@ class Handover(Generic[K, V]):
         return self._tracked(records) if self.is_watched and records else records.copy()
 
     def _tracked(self, records: list[Record[K, V]]) -> list[Record[K, V]]:
-        self._traversal = traversal = Traversal(records)
+        self.traversal = traversal = Traversal()
         return TraversedList(records, traversal)
 
     def view_of(self, batch: RecordBatch) -> RecordBatch:
         """Return a batch for the application. With auto-commit, wrap it to track what is read."""
         if not self.is_watched:
             return batch
-        self._traversal = traversal = Traversal(range(len(batch)))
+        self.traversal = traversal = Traversal()
         return TraversedBatch.of(batch, traversal)
-
-    def watch(self, traversal: Traversal) -> None:
-        """Use `traversal` to track how much of the current batch the application has read."""
-        self._traversal = traversal
 
     def progress(self) -> object:
         """Return a value that changes whenever the application reads a record, for stall detection."""
-        return len(self.records), None if self._traversal is None else self._traversal.progress
+        return len(self.records), None if self.traversal is None else self.traversal.progress
 
-    def conclude(self, ending: Ending) -> None:
-        """On close, decide whether the last returned record or batch counts as processed, for auto-commit."""
-        given, is_concluded, self._is_concluded = self.given, self._is_concluded, True
-        if is_concluded or not given or ending is Ending.FAILURE or not self.is_watched:
-            return
-        is_first = (given[0] if isinstance(given, list) else given) is self.first
-        if isinstance(given, Record):
-            is_processed = ending is Ending.BLOCK or (is_first and not self.is_looping)
-        else:
-            is_processed = self._traversal is not None and self._traversal.is_complete(is_first=is_first)
-        if is_processed:
-            self.given = None
-        elif is_first:
-            self.lacks_progress = True
+    @property
+    def holds_first(self) -> bool:
+        """Whether the application has not asked for more since its very first delivery."""
+        given = self.given
+        return bool(given) and (given[0] if isinstance(given, list) else given) is self.first
 
     @property
     def partitions(self) -> list[TopicPartition]:

@@ -15,7 +15,9 @@ from quorumlog.client.base import errors
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.base.off_loop import off_loop
 from quorumlog.client.base.records import Record
+from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.connection.connection import Connection
+from quorumlog.client.consumer.cursor import OnGap
 from quorumlog.client.consumer.deserializers import Deserialized, Deserializers
 from quorumlog.client.consumer.group.stream import MemberStream
 from quorumlog.client.queue.job import AsyncJob, CallSoon
@@ -81,6 +83,7 @@ class QueueJobs:
         least: int,
         deserializers: Deserializers[Any, Any],
         wake: Callable[[], None],
+        on_gap: OnGap,
         stream: MemberStream,
     ) -> None:
         """Prepare to prefetch at least `least` jobs. `wake` is called when a job may be ready to process."""
@@ -92,6 +95,7 @@ class QueueJobs:
         self._deserializing = asyncio.Lock()  # one worker thread at a time
         self._least = self._window = least
         self._wake = wake
+        self._on_gap = on_gap
         self._stream = stream
         self._held: dict[_Key, _Held] = {}
         self._ready: deque[_AnyJob] = deque()
@@ -318,6 +322,10 @@ class QueueJobs:
                 self.outcomes.answered(answer)
         elif kind == "lost_jobs":
             self._lose(message.lost_jobs.ranges)
+        elif kind == "deleted_jobs":  # it is awaited, so that the jobs after the gap wait for the callback
+            for gap in message.deleted_jobs.ranges:
+                partition = TopicPartition(gap.topic, gap.partition)
+                await off_loop(self._on_gap, partition, gap.first, gap.first + gap.count)
         elif kind == "settled":
             self.connection.observe_refusal(message.settled.failure.metadata)
             self.outcomes.answered(message.settled)

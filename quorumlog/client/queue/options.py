@@ -13,6 +13,7 @@ from quorumlog.client.base import errors
 from quorumlog.client.base.arguments import callback, topic_name, whole_number
 from quorumlog.client.base.options import check_numbers
 from quorumlog.client.connection.connection import Connection
+from quorumlog.client.consumer.cursor import OnGap
 from quorumlog.client.consumer.group.options import GroupOptions, start_settings
 from quorumlog.client.consumer.group.subscription import TopicChoice
 from quorumlog.client.consumer.starts import Start, parse_start
@@ -41,6 +42,7 @@ class QueueOptions:
     idle_ms: int | None = None
     key_deserializer: Callable[[bytes], Any] | None = None
     value_deserializer: Callable[[bytes], Any] | None = None
+    on_gap: OnGap | None = None
 
     def __post_init__(self) -> None:
         if not self.topics:
@@ -65,6 +67,7 @@ class QueueOptions:
             self.topics,
             commit_interval_ms=_LOOK_MS,
             session_timeout_ms=self.session_timeout_ms,
+            on_gap=self.on_gap,
         )
 
     @property

@@ -66,7 +66,8 @@ class AsyncQueue(Surface, Generic[K, V]):
             options.key_deserializer, options.value_deserializer
         )
         wake = self._changed.set
-        jobs = partial(QueueJobs, connection, 2 * options.concurrency, deserializers, wake)
+        on_gap = options.in_group.report_gap
+        jobs = partial(QueueJobs, connection, 2 * options.concurrency, deserializers, wake, on_gap)
         self._new_membership = partial(
             Membership[QueueJobs], connection, options.in_group, options.join, jobs, wake
         )

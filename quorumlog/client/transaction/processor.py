@@ -17,7 +17,7 @@ from quorumlog.client.base.retries import Backoff
 from quorumlog.client.base.surface import Surface, shorten
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.consumer.consumer import AsyncConsumer
-from quorumlog.client.consumer.evidence import Traversal, warn_of_no_progress
+from quorumlog.client.consumer.evidence import Traversal, warn_of_left_loop, warn_of_no_progress
 from quorumlog.client.transaction.transaction import AsyncTransaction
 from quorumlog.proto.protocol import MIB
 
@@ -51,7 +51,7 @@ class ProcessorBatch(Sequence[Record[K, V]], Generic[K, V]):
         self._records = records
         self.transaction = transaction
         self._span = span
-        self._traversal = Traversal(range(len(records)))
+        self._traversal = Traversal()
 
     @overload
     def __getitem__(self, index: int) -> Record[K, V]: ...
@@ -60,18 +60,16 @@ class ProcessorBatch(Sequence[Record[K, V]], Generic[K, V]):
     def __getitem__(self, index: slice) -> Sequence[Record[K, V]]: ...
 
     def __getitem__(self, index: int | slice) -> Record[K, V] | Sequence[Record[K, V]]:
-        found = self._records[index]
-        self._traversal.index(index)
-        return found
+        return self._records[index]
 
     def __len__(self) -> int:
         return len(self._records)
 
     def __iter__(self) -> Iterator[Record[K, V]]:
-        return self._traversal.over(iter(self._records))
+        return self._traversal.over(iter(self._records), len(self))
 
     def __reversed__(self) -> Iterator[Record[K, V]]:
-        return self._traversal.over(reversed(self._records))
+        return self._traversal.over(reversed(self._records), 0)
 
     def send(
         self,
@@ -88,12 +86,6 @@ class ProcessorBatch(Sequence[Record[K, V]], Generic[K, V]):
         """
         with nullcontext() if self._span is None else self._span.active():
             self.transaction.send(topic, value, key, headers, partition, timestamp_ms)
-
-    def _is_complete(self, *, is_first: bool) -> bool:
-        """Return whether the application finished this batch before it left the processing loop."""
-        if self._traversal.is_untouched:  # such as a step that only counts its records
-            return is_first and bool(self.transaction._content.records)
-        return self._traversal.is_complete(is_first=is_first)
 
     def _failed(self, error: BaseException | None) -> None:
         """End the batch's tracing span with the exception that the application raised."""
@@ -116,8 +108,8 @@ class AsyncProcessor(Surface, Generic[K, V]):
     Requesting the next batch commits the previous batch's results and offsets in one transaction. If that
     fails, or the partitions have been reassigned, nothing is written and the records are redelivered.
 
-    If you leave the loop early, the last batch is committed only if it was iterated to its end and the `with`
-    block ends without an exception.
+    If you leave this loop, or a loop over the batch, before its end, the batch's results are discarded and
+    its records are redelivered. To keep them, call commit() first.
     """
 
     def __init__(
@@ -140,6 +132,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
         self._failures = 0
         self._steps = 0
         self._is_loop_new = False  # so the loop that had the last batch was left
+        self._redelivered: tuple[str, int, int] | None = None  # as of the last warning
         self._began_s = 0.0  # the last step
         self._paced_records = INT64_MAX  # fewer after a step that was lost because it took too long
 
@@ -153,14 +146,11 @@ class AsyncProcessor(Surface, Generic[K, V]):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        batch, is_first = self._batch, self._steps == 1
         try:
-            if batch is not None and error is None and batch._is_complete(is_first=is_first):
-                await self._finish()
-            elif batch is not None:
-                batch._failed(error)
-                if error is None and is_first:
-                    warn_of_no_progress(len(batch))
+            if self._batch is not None:
+                self._batch._failed(error)
+                if error is None and self._steps == 1:
+                    warn_of_no_progress(len(self._batch))
         finally:
             await self._consumer.__aexit__(kind, error, trace)
 
@@ -184,8 +174,28 @@ class AsyncProcessor(Surface, Generic[K, V]):
         If the commit fails, the previous batch's records are redelivered after a backoff.
         """
         is_loop_new, self._is_loop_new = self._is_loop_new, False
-        if is_loop_new and self._batch is not None and not self._batch._is_complete(is_first=True):
+        if (left := self._batch) is not None and (is_loop_new or left._traversal.left_at is not None):
+            if left[0][:3] != self._redelivered:  # a program may retry a batch many times
+                self._redelivered = left[0][:3]
+                warn_of_left_loop(*self._redelivered)
             self.drop()
+        await self.commit()
+        records = await self._next_records()
+        if not records:
+            return None
+        group = self._consumer._options.group
+        span = None if self._tracing is None else self._tracing.process(records, group)
+        self._batch = ProcessorBatch(records, self._new_transaction(), span)
+        self._consumer._core.handover.traversal = self._batch._traversal
+        self._steps += 1
+        self._began_s = asyncio.get_running_loop().time()
+        return self._batch
+
+    async def commit(self) -> None:
+        """Commit the current batch with its results now. Call it before you leave the loop.
+
+        If the commit fails, nothing is written, and the batch's records are redelivered.
+        """
         count = 0 if self._batch is None else len(self._batch)
         try:
             await self._finish()
@@ -196,16 +206,6 @@ class AsyncProcessor(Surface, Generic[K, V]):
             log.warning(
                 "retrying, with at most %d records per batch from now on: %s", self.max_records, error
             )
-        records = await self._next_records()
-        if not records:
-            return None
-        group = self._consumer._options.group
-        span = None if self._tracing is None else self._tracing.process(records, group)
-        self._batch = ProcessorBatch(records, self._new_transaction(), span)
-        self._consumer._core.handover.watch(self._batch._traversal)
-        self._steps += 1
-        self._began_s = asyncio.get_running_loop().time()
-        return self._batch
 
     async def _next_records(self) -> list[Record[K, V]]:
         """Wait for input records, retrying through outages. Return [] after being idle for `idle_ms`."""
@@ -218,9 +218,12 @@ class AsyncProcessor(Surface, Generic[K, V]):
                 await self._consumer._group.commit_gaps()
                 if self._idle_ms is not None:
                     if await self._consumer._group.is_idle():
-                        return await self._consumer.getmany(0, count)  # what has arrived meanwhile
+                        # What has arrived meanwhile may be only offsets without a record.
+                        if not (records := await self._consumer.getmany(0, count)):
+                            await self._consumer._group.commit_gaps()
+                        return records
                     wait_ms = _CONFIRM_MS
-            except errors.Unavailable as error:
+            except (errors.Unavailable, errors.OutcomeUnknown) as error:
                 await self._pause(error)
 
     async def _after(self, received: ProcessorBatch[K, V] | None) -> ProcessorBatch[K, V] | None:

@@ -178,6 +178,12 @@ _READING = (
     help="join this consumer group, and resume at its committed offsets; -o applies only to partitions "
     "without one",
 )
+@click.option(
+    "--skip-missing",
+    is_flag=True,
+    help="continue if compaction has removed tombstones after the start offset, or if records were deleted "
+    "before the group read them",
+)
 async def consume(options: Options) -> int:
     if options.from_beginning:
         warn_ignored("with --from-beginning", "offset")
@@ -192,7 +198,15 @@ async def consume(options: Options) -> int:
         end = "latest"
     if options.group is not None:
         _check_group(options, end)
-    return await _print(options, wanted.start, end, options.num, reverse=options.reverse, group=options.group)
+    return await _print(
+        options,
+        wanted.start,
+        end,
+        options.num,
+        reverse=options.reverse,
+        group=options.group,
+        skips=options.skip_missing,
+    )
 
 
 @command(
@@ -218,7 +232,7 @@ async def consume(options: Options) -> int:
 )
 async def tail(options: Options) -> int:
     start: Start = -options.lines or "latest"
-    return await _print(options, start, "latest" if options.exit else None, None, reverse=False)
+    return await _print(options, start, "latest" if options.exit else None, None, reverse=False, skips=True)
 
 
 async def _print(
@@ -228,6 +242,7 @@ async def _print(
     most: int | None,
     *,
     reverse: bool,
+    skips: bool,
     group: str | None = None,
 ) -> int:
     """Print records until the record count, the end offset or the idle timeout is reached."""
@@ -252,7 +267,9 @@ async def _print(
             consistency=options.consistency,
             after=options.after,
             reverse=reverse,
+            strict=not skips,
             group=group,
+            on_gap=(lambda *_: None) if skips else None,  # the client logs a warning
             config={"commit_interval_ms": POLL_MS} if group and end else None,
         )
         getbatch: Callable[[int | None], Awaitable[RecordBatch | None]] = consumer.getbatch

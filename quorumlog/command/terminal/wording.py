@@ -43,6 +43,8 @@ _ADVICE = (
         r"quorumlog topic create \1; or see the existing topics: quorumlog topic ls",
     ),
     (r"the addresses given", r"--servers or QUORUMLOG_SERVERS"),
+    (r"pass strict=False", r"use --skip-missing"),
+    (r"to skip such records without an error, pass on_gap", r"run the command again, or use --skip-missing"),
 )
 _NAME = re.compile(rf"({'|'.join(sorted(_OPTIONS, key=len, reverse=True))}|[a-z_]+): ")
 

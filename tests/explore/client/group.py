@@ -5,6 +5,7 @@ reset, and streams break. A seed chooses one of the three ways to commit.
 
 - Within one assignment, a member gets consecutive records. A new assignment leaves no gap, and does not
   begin before an acknowledged commit.
+- The records from which a member leaves a loop are redelivered, and none before them.
 - No record is redelivered, unless the run has a documented cause for that.
 - In the end, the group has read everything, and has committed the end offsets.
 """
@@ -131,7 +132,20 @@ class Member:
             with suppress(errors.GroupFenced, errors.UnknownPartition):
                 await self.consumer.seek(*key, self._random.randint(0, self._ledger.frontiers[key]))
 
+    async def leave_loop(self):
+        """Leave a loop over a batch before one of its records, and read on."""
+        if self._ledger.commit == "after":
+            records = await self.consumer.getmany(IDLE_MS, self._random.choice([1, 4, 500]))
+            stop = self._random.randint(0, len(records))
+            for index, record in enumerate(records):
+                if index == stop:
+                    break
+                self._got(record)
+            await self.read()
+
     async def leave(self):
+        if self._ledger.commit == "after":  # its last records count as processed only after this
+            await self.commit()
         await self.consumer.__aexit__(None, None, None)
 
 
@@ -149,6 +163,7 @@ class Program:
         steps = {self._of_member(Member.read): 20, topics.write: 4, topics.write_backlog: 1, self.wait: 3}
         steps |= {self.join: 1.5, self.leave: 1} | topics.faults
         rare = *map(self._of_member, (Member.commit, Member.pause, Member.seek)), self.cut_members, self.reset
+        steps[self._of_member(Member.leave_loop)] = 2
         steps |= {each: 1.5 for each in rare if random.random() < 0.35}
         for step in random.choices(list(steps), list(steps.values()), k=60):
             await step()
@@ -211,9 +226,10 @@ PATHS = {
     "an assignment is replaced": Path(
         GroupReading,
         "add",
-        lambda own, given, _: any((x.topic, x.partition) in own.partitions for x in given),
+        lambda own, given, *_: any((x.topic, x.partition) in own.partitions for x in given),
     ),
     "a commit precedes the delivery": Path(MemberPartitions, "positions", after=lambda found, _: found),
+    "a loop is left": Path(GroupReading, "redeliver", after=lambda found, *_: found),
     "a member seeks": Path(MemberPartitions, "on_seek"),
     "a member rejoins with partitions": Path(MemberPartitions, "fill_join", lambda own, _: own),
     "a response is divided within a run": read_paths.SPECIAL["a response is divided within a run"],

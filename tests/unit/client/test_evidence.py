@@ -4,9 +4,8 @@ import asyncio
 import contextlib
 import pickle
 import sqlite3
-import subprocess
-import sys
 import time
+from itertools import islice
 
 import pytest
 
@@ -65,14 +64,9 @@ def four(consumer):
     return consumer.getmany(WAIT_MS, 4)
 
 
-def empty_by_pop(records):
-    while records:
-        records.pop(0)
-
-
-def second_batch_by_index(consumer):
-    four(consumer)
-    four(consumer)[:]
+def commit_a_batch(consumer):
+    list(four(consumer))
+    consumer.commit()
 
 
 def commit_in_a_loop(consumer):
@@ -85,44 +79,28 @@ def commit_half_a_batch(consumer):
     consumer.commit({("in", 0): 2})
 
 
-def leave_after_a_scan(consumer):
-    records = four(consumer)
-    sum(len(record.value) for record in records)
-    next(iter(records))
-
-
-# Way to read -> the committed offset after a `with` block ends normally, after close(), after an exception.
+# Way to read -> the committed offset, however the consumer ends.
 READS = {
-    "loop": (loop_to_offset_3, 4, 3, 3),
-    "loop, first record": (loop_to_offset_0, 1, 0, 0),
-    "loop with commit()": (commit_in_a_loop, 4, 4, 4),
-    "half a batch with commit()": (commit_half_a_batch, 2, 2, 2),
-    "one getone": (lambda consumer: consumer.getone(), 1, 1, 0),
-    "three getones": (lambda consumer: [consumer.getone() for _ in range(3)], 3, 2, 2),
-    "batch untouched": (four, 0, 0, 0),
-    "batch iterated": (lambda consumer: [record.value for record in four(consumer)], 4, 4, 0),
-    "batch reversed": (lambda consumer: list(reversed(four(consumer))), 4, 4, 0),
-    "batch left half-way": (lambda consumer: any(each.offset == 1 for each in four(consumer)), 0, 0, 0),
-    "batch left at its last": (lambda consumer: any(each.offset == 3 for each in four(consumer)), 0, 0, 0),
-    "batch scanned, then left": (leave_after_a_scan, 0, 0, 0),
-    "batch indexed in part": (lambda consumer: four(consumer)[-1], 0, 0, 0),
-    "batch indexed in full": (lambda consumer: consumer.getmany(WAIT_MS, 1)[0], 1, 1, 0),
-    "second batch indexed": (second_batch_by_index, 4, 4, 4),
-    "batch sorted": (lambda consumer: four(consumer).sort(reverse=True), 0, 0, 0),
-    "batch cleared": (lambda consumer: four(consumer).clear(), 0, 0, 0),
-    "batch popped in part": (lambda consumer: four(consumer).pop(0), 0, 0, 0),
-    "batch popped in full": (lambda consumer: empty_by_pop(four(consumer)), 4, 4, 0),
-    "columns untouched": (lambda consumer: consumer.getbatch(), 0, 0, 0),
-    "columns iterated": (lambda consumer: list(consumer.getbatch().values), COUNT, COUNT, 0),
-    "columns as records": (lambda consumer: list(consumer.getbatch().records()), COUNT, COUNT, 0),
-    "columns left half-way": (lambda consumer: next(iter(consumer.getbatch().values)), 0, 0, 0),
+    "loop": (loop_to_offset_3, 3),
+    "loop, first record": (loop_to_offset_0, 0),
+    "loop with commit()": (commit_in_a_loop, 4),
+    "half a batch with commit()": (commit_half_a_batch, 2),
+    "batch with commit()": (commit_a_batch, 4),
+    "one getone": (lambda consumer: consumer.getone(), 0),
+    "three getones": (lambda consumer: [consumer.getone() for _ in range(3)], 2),
+    "batch untouched": (four, 0),
+    "batch copied": (lambda consumer: sorted(four(consumer)), 0),
+    "second batch copied": (lambda consumer: [list(four(consumer)) for _ in range(2)], 4),
+    "batch left half-way": (lambda consumer: any(each.offset == 1 for each in four(consumer)), 0),
+    "batch indexed in full": (lambda consumer: consumer.getmany(WAIT_MS, 1)[0], 0),
+    "columns copied": (lambda consumer: list(consumer.getbatch().values), 0),
 }
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("way", READS)
-def test_what_each_ending_commits(log, way):
-    read, *expected = READS[way]
+def test_no_ending_commits_the_last_delivery(log, way):
+    read, expected = READS[way]
     found = []
     for ending in ("with", "close", "exception", "finally"):
         with contextlib.suppress(Failure):
@@ -140,59 +118,27 @@ def test_what_each_ending_commits(log, way):
                 finally:
                     consumer.close()
         found.append(log.describe_group(ending).offsets["in", 0])
-    assert found == [*expected, expected[-1]]
+    assert found == [expected] * 4
 
 
-@pytest.mark.parametrize(("ending", "expected"), [("with", 4), ("close", 3)])
-def test_the_end_of_the_client_is_the_end_of_its_consumers(log, tmp_path, ending, expected):
+@pytest.mark.parametrize("ending", ["with", "close"])
+def test_the_end_of_the_client_is_the_end_of_its_consumers(log, tmp_path, ending):
     consumer = log.consumer("in", group="g")
     loop_to_offset_3(consumer)
     log.close() if ending == "close" else log.__exit__(None, None, None)
     with quorumlog.open(tmp_path / "log") as again:
-        assert committed(again) == expected
+        assert committed(again) == 3
 
 
-def test_closing_the_client_after_a_failure_redelivers_the_only_record(log, tmp_path):
-    consumer = log.consumer("in", group="g")
-    with contextlib.suppress(Failure), contextlib.closing(log):
-        consumer.getone()
-        raise Failure
-    with quorumlog.open(tmp_path / "log") as again:
-        assert committed(again) == 0
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(("last_line", "expected"), [("1 / 0", 0), ("pass", 1)])
-def test_atexit_knows_of_a_crash(log, tmp_path, last_line, expected):
-    log.close()
-    program = f"""
-import atexit, quorumlog
-log = quorumlog.open({str(tmp_path / "log")!r})
-consumer = log.consumer("in", group="g")
-consumer.getone()
-atexit.register(log.close)
-{last_line}
-"""
-    subprocess.run([sys.executable, "-c", program], capture_output=True, timeout=120 * UNIT_S)
-    with quorumlog.open(tmp_path / "log") as again:
-        assert committed(again) == expected
-
-
-@pytest.mark.parametrize(
-    ("way", "ending", "expected"),
-    [
-        ("loop", "with", 4),
-        ("loop", "close", 3),
-        ("loop", "client", 3),
-        ("one", "close", 1),
-        ("one", "client, failing", 0),
-        ("half a batch", "with", 0),
-        ("a batch", "close", 4),
-        ("a batch", "client, failing", 0),
-        ("half the columns", "with", 0),
-    ],
-)
+@pytest.mark.parametrize("ending", ["with", "close", "client"])
+@pytest.mark.parametrize(("way", "expected"), [("loop", 3), ("one", 0), ("a batch", 0), ("cancelled", 3)])
 async def test_the_asynchronous_consumer_has_the_same_rules(alog, tmp_path, way, ending, expected):
+    async def hang_at_offset_3():
+        async for record in consumer:
+            if record.offset == 3:
+                asyncio.current_task().cancel()
+                await asyncio.Event().wait()
+
     consumer = alog.consumer("in", group="g")
     if way == "loop":
         async for record in consumer:
@@ -200,27 +146,111 @@ async def test_the_asynchronous_consumer_has_the_same_rules(alog, tmp_path, way,
                 break
     elif way == "one":
         await consumer.getone()
-    elif way == "half the columns":
-        next((await consumer.getbatch()).records())
+    elif way == "cancelled":
+        await asyncio.wait([asyncio.create_task(hang_at_offset_3())])
     else:
-        any(way == "half a batch" for _ in await consumer.getmany(WAIT_MS, 4))
+        list(await consumer.getmany(WAIT_MS, 4))
 
     if ending == "with":
         await consumer.__aexit__(None, None, None)
     elif ending == "close":
         await consumer.close()
-    elif ending == "client, failing":
-        try:
-            raise Failure
-        except Failure:
-            await alog.close()
     await alog.close()
     async with quorumlog.open_async(tmp_path / "log") as again:
         assert (await again.describe_group("g")).offsets["in", 0] == expected
 
 
+# A program that leaves a loop, and reads on.
+
+
+def test_a_new_loop_begins_with_the_record_that_the_last_one_was_left_at(log, caplog):
+    with log.consumer("in", group="g") as consumer:
+        loop_to_offset_3(consumer)
+        assert next(iter(consumer)).offset == 3
+        consumer.commit()
+        assert next(iter(consumer)).offset == 4
+    assert caplog.text.count("in/0 is redelivered from offset 3") == 1
+
+
+def test_slices_of_one_iterator_are_one_loop(log):
+    with log.consumer("in", group="g") as consumer:
+        records = iter(consumer)
+        assert [record.offset for _ in range(3) for record in islice(records, 2)] == list(range(6))
+
+
+async def test_a_new_asynchronous_loop_does_the_same(alog):
+    async with alog.consumer("in", group="g") as consumer:
+        assert [(await anext(aiter(consumer))).offset for _ in range(2)] == [0, 0]
+
+
+def test_a_new_loop_over_batches_begins_with_the_last_batch(log):
+    with log.consumer("in", group="g") as consumer:
+        assert [next(consumer.batches()).offsets[0] for _ in range(2)] == [0, 0]
+
+
+def find(items, wanted):
+    assert wanted in iter(items)
+
+
+# A pass over a batch of the ten records -> the offset of the next record.
+PASSES = {
+    "left half-way": ("getmany", lambda records: find(records, records[2]), 2),
+    "left at its last": ("getmany", lambda records: find(records, records[9]), 9),
+    "left after a scan": ("getmany", lambda records: find(records, list(records)[2]), 2),
+    "left in reverse": ("getmany", lambda records: next(reversed(records)), 0),
+    "left after a sort": ("getmany", lambda records: find(records.reverse() or records, records[5]), 0),
+    "finished": ("getmany", list, COUNT),
+    "finished after a peek": ("getmany", lambda records: (next(iter(records)), list(records)), COUNT),
+    "never begun": ("getmany", iter, COUNT),
+    "indexed": ("getmany", lambda records: records[0], COUNT),
+    "values left": ("getbatch", lambda batch: find(batch.values, b"5"), 5),
+    "records left": ("getbatch", lambda batch: any(each.offset == 5 for each in batch.records()), 5),
+    "records finished": ("getbatch", lambda batch: list(batch.records()), COUNT),
+    "columns zipped": ("getbatch", lambda batch: list(zip(batch.offsets, batch.values, strict=False)), COUNT),
+}
+
+
+@pytest.mark.parametrize("way", PASSES)
+def test_the_rest_of_a_batch_whose_loop_was_left_is_redelivered(log, way):
+    method, handle, expected = PASSES[way]
+    with log.consumer("in", group="g") as consumer:
+        handle(getattr(consumer, method)(WAIT_MS))
+        log.append("in", b"more")
+        assert consumer.getmany(WAIT_MS)[0].offset == expected
+    assert committed(log) == expected
+
+
+async def test_every_partition_of_a_batch_that_was_left_is_redelivered(alog):
+    await alog.create_topic("wide", partitions=3)
+    async with alog.transaction() as transaction:
+        for number in range(12):
+            transaction.send("wide", b"%d" % number, partition=number % 3)
+    done, failed = [], set()
+    async with alog.consumer("wide", group="g") as consumer:
+        while len(done) < 12:
+            for record in await consumer.getmany(WAIT_MS):
+                if record.value not in failed:
+                    failed.add(record.value)
+                    break
+                done.append(int(record.value))
+    assert sorted(done) == list(range(12))
+
+
+@pytest.mark.parametrize(("is_saved", "expected"), [(True, 1), (False, 0)])
+def test_a_new_loop_resumes_at_the_offset_in_the_database(log, tmp_path, is_saved, expected):
+    offsets = SqlOffsets(lambda: sqlite3.connect(tmp_path / "db"))
+    offsets.create_table()
+    with (
+        contextlib.closing(sqlite3.connect(tmp_path / "db")) as database,
+        log.consumer("in", group="g", offsets=offsets) as consumer,
+    ):
+        offsets.save(database, next(iter(consumer)))
+        database.commit() if is_saved else database.rollback()
+        assert next(iter(consumer)).offset == expected
+
+
 def test_a_program_that_can_make_no_progress_is_told(log, caplog):
-    with contextlib.closing(log.consumer("in", group="g")) as consumer:
+    with log.consumer("in", group="g") as consumer:
         loop_to_offset_0(consumer)
     assert "1 record(s) will be redelivered" in caplog.text
 
@@ -257,31 +287,24 @@ def results(log):
 
 
 @pytest.mark.parametrize(
-    ("last_step", "expected"),
-    [
-        (copy, 8),
-        (lambda batch: None, 4),
-        (lambda batch: copy(batch, stop_at=6), 4),
-        (lambda batch: copy(batch, stop_at=7), 4),
-        (lambda batch: batch.send("out", batch[0].value), 4),
-    ],
-    ids=["complete", "untouched", "half-way", "at the last record", "indexed in part"],
+    ("stop_at", "commits", "expected"), [(None, True, 8), (None, False, 4), (6, False, 4)]
 )
-def test_a_step_that_is_left_half_way_commits_neither_offsets_nor_results(log, last_step, expected):
+def test_a_step_that_is_left_commits_neither_offsets_nor_results(log, stop_at, commits, expected):
     with log.processor("in", group="g", max_records=4) as processor:
         for number, batch in enumerate(processor):
+            copy(batch, stop_at)
             if number == 1:
-                last_step(batch)
+                if commits:
+                    processor.commit()
                 break
-            copy(batch)
     assert (committed(log), results(log)) == (expected, list(range(expected)))
 
 
-def test_a_single_step_that_only_counts_makes_progress(log):
-    with log.processor("in", group="g") as processor:
-        batch = processor.next_batch()
-        batch.send("out", b"%d" % len(batch))
-    assert (committed(log), results(log)) == (COUNT, [COUNT])
+def test_a_step_whose_inner_loop_is_left_is_repeated(log):
+    with log.processor("in", group="g", idle_ms=50) as processor:
+        for number, batch in enumerate(processor):
+            copy(batch, stop_at=6 if number == 0 else None)
+    assert results(log) == list(range(COUNT))
 
 
 async def test_a_loop_that_starts_again_gets_the_unfinished_step_again(alog):
@@ -292,6 +315,7 @@ async def test_a_loop_that_starts_again_gets_the_unfinished_step_again(alog):
         async for batch in processor:
             copy(batch)
             if batch[-1].offset == COUNT - 1:
+                await processor.commit()
                 break
     assert [int(record.value) async for record in alog.consumer("out", end="latest")] == list(range(COUNT))
 
@@ -308,6 +332,7 @@ def test_a_batch_that_ctrl_c_kept_from_the_program_is_redelivered(log, monkeypat
             patch.setattr(processor._thread, "run", interrupted)
             processor.next_batch()
         copy(processor.next_batch())
+        processor.commit()
     assert results(log) == list(range(COUNT))
 
 

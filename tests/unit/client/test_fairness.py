@@ -38,6 +38,7 @@ async def test_runs_shorter_than_a_batch_reach_every_partition(log):
     for _ in range(20):
         async with log.consumer("t", group="g") as consumer:
             reached.add((await consumer.getone()).partition)
+            await consumer.commit()
     assert reached == {0, 1, 2}
 
 
@@ -45,16 +46,18 @@ async def test_a_member_that_resumes_after_a_gap_is_told_until_it_commits(log, c
     await fill(log, 1, 10, 2)
     async with log.consumer("t", group="g") as consumer:
         await consumer.getone()
+        await consumer.commit()
     for start in 5, 8:
         await log.trim_topic("t", start)
-    async with log.consumer("t", group="g", commit="manual") as consumer:
+    async with log.consumer("t", group="g", commit="manual", on_gap=lambda *_: None) as consumer:
         assert (await consumer.getone()).offset == 8
-    assert [each.args[2:] for each in caplog.records if each.name == "quorumlog.client"] == [(1, 7)]
+    assert "offsets 1 to 7 were deleted" in caplog.text
     events = []
     options = {"on_assigned": lambda _: events.append("assigned"), "on_gap": lambda *gap: events.append(gap)}
     for _ in range(2):
         async with log.consumer("t", group="g", **options) as consumer:
             events.append((await consumer.getone()).offset)
+            await consumer.commit()
     assert events == ["assigned", (("t", 0), 1, 8), 8, "assigned", 9]
 
 

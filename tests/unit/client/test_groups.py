@@ -66,6 +66,7 @@ def numbers(count: int) -> list[bytes]:
 async def test_a_group_goes_on_where_its_last_consumer_was(log: AsyncEmbeddedLog) -> None:
     async with log.consumer("one", group="billing") as consumer:
         assert await take(consumer, 4) == numbers(4)
+        await consumer.commit()
     async with log.consumer("one", group="billing") as consumer:
         assert await consumer.committed(ONE) == {ONE: 4}
         assert await consumer.committed(("orders", 1)) == {("orders", 1): None}
@@ -245,7 +246,7 @@ async def test_a_commit_gives_up_in_the_end(log: AsyncEmbeddedLog) -> None:
 
 async def test_who_leaves_while_the_leader_changes_gives_back(log: AsyncEmbeddedLog) -> None:
     consumer = log.consumer("one", group="billing")
-    await take(consumer, 4)
+    await take(consumer, 5)
     membership = consumer._membership
     assert membership is not None
     membership._stream.abort()
@@ -314,7 +315,7 @@ async def test_a_seek_moves_the_whole_group_and_no_late_commit_undoes_it(log: As
         await consumer.seek("one", 0, 2)
         assert (await log.describe_group("billing")).offsets == {ONE: 2}
         assert await take(consumer, 2) == [b"2", b"3"]
-    assert (await log.describe_group("billing")).offsets == {ONE: 4}
+    assert (await log.describe_group("billing")).offsets == {ONE: 3}
 
 
 async def test_a_seek_that_is_refused_changes_nothing(log: AsyncEmbeddedLog) -> None:
@@ -545,7 +546,8 @@ def test_the_same_without_asyncio(tmp_path: Path) -> None:
         with log.consumer("one", group="billing") as consumer:
             for record in consumer:
                 if record.offset == 6:
-                    break  # it has done seven
+                    consumer.commit()  # it has done seven
+                    break
         assert log.describe_group("billing").offsets == {ONE: 7}
         with pytest.raises(ZeroDivisionError), log.consumer("one", group="billing") as consumer:
             for record in consumer:
@@ -600,6 +602,7 @@ def test_a_slow_program_keeps_its_partitions(tmp_path: Path) -> None:
             ended = threading.Event()
             ended.wait(2.0)  # longer than a session without heartbeats
             others += [event.kind for event in log.describe_group("billing").events]
+            consumer.commit()
         assert "left" not in others
         eventually(lambda: log.describe_group("billing").offsets == {ONE: 1}, "the record counts")
 
@@ -621,6 +624,7 @@ async def test_a_program_that_asks_for_nothing_loses_its_partitions_if_the_group
         )
         assert lost == [ONE]
         waiting = asyncio.create_task(slow.getmany(timeout_ms=60_000))
+        await other.commit()
         await other.__aexit__(None, None, None)
         async with log.producer() as producer:
             await producer.send("one", b"new")

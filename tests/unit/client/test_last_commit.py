@@ -35,6 +35,7 @@ async def test_a_leave_whose_stream_breaks_commits_all_the_same(
         options = {"commit_interval_ms": 60_000, "on_lost": lost.append, "instance_id": instance_id}
         async with log.consumer("t", group="g", **options) as consumer:
             assert [each.offset for each in await consumer.getmany(5000)] == list(range(5))
+            assert await consumer.getmany(0) == []
         assert (await log.describe_group("g")).lag == 0
         async with log.consumer("t", group="g", instance_id=instance_id) as successor:
             assert await successor.getmany(50) == []

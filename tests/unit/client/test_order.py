@@ -323,6 +323,7 @@ async def test_a_processor_refuses_a_repeated_input_and_redelivers(embedded, rep
         second = await processor.next_batch()
         for record in second:
             copy(record, second)
+        await processor.commit()
     assert [each.value async for each in embedded.consumer("out", end="latest")] == VALUES
 
 
@@ -362,4 +363,5 @@ async def test_a_processor_commits_a_dropped_batch_when_it_is_redelivered(embedd
         again = await processor.next_batch()
         for record in again:
             copy(record, again)
+        await processor.commit()
     assert [each.value async for each in embedded.consumer("out", end="latest")] == VALUES

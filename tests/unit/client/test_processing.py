@@ -258,6 +258,7 @@ async def test_a_step_that_could_not_be_written_comes_again(log: AsyncEmbeddedLo
         assert [record.value for record in again] == numbers(10)
         for record in again:
             again.send("results", record.value)
+        await processor.commit()
     assert await values(log) == numbers(10)
 
 

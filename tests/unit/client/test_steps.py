@@ -402,6 +402,7 @@ async def test_a_program_that_blocks_the_event_loop_keeps_its_partitions(log, ca
             while len(calls) < 30:
                 for record in await consumer.getmany(max_records=2):
                     await handle(record, None)
+            await consumer.commit()
     assert (calls, await committed(log)) == (list(range(30)), 30)
     assert "the assignment was lost" not in caplog.text
 

@@ -192,6 +192,11 @@ class Dispatcher:
         """Set the maximum number of jobs that a worker may have in flight."""
         self._wants[member_id] = min(records, WANT_MAX)
 
+    def worker_of(self, topic_id: int) -> int | None:
+        """Return the id of a connected worker that wants jobs of a topic, if there is one."""
+        wanting = (member_id for member_id, wanted in self._wants.items() if wanted)
+        return next((member_id for member_id in wanting if topic_id in self._read.get(member_id, ())), None)
+
     def disconnected(self, member_id: int) -> None:
         """Stop dispatching jobs to a worker until it reconnects and requests jobs again."""
         self._wants.pop(member_id, None)

@@ -23,6 +23,7 @@ from quorumlog.node.service.group.assignors import PartitionKey
 from quorumlog.node.service.group.coordinator import LeaseClock
 from quorumlog.node.service.group.queue.ack_batcher import AckBatcher, AckTarget
 from quorumlog.node.service.group.queue.dead_letters import DeadLetters
+from quorumlog.node.service.group.queue.deleted_jobs import DeletedJobs
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher, Job
 from quorumlog.node.service.group.queue.gaps import Gaps
 from quorumlog.node.service.group.queue.lanes import Lanes
@@ -63,6 +64,9 @@ class QueueMember(Protocol):
     def lose(self, jobs: Iterable[Job]) -> None:
         """Tell the member that these jobs were reassigned."""
 
+    def report_deleted(self, jobs: Iterable[Job]) -> None:
+        """Tell the member that these jobs were deleted before the queue had completed them."""
+
 
 class QueueManager:
     """Delivers the jobs of all queues to workers, and replicates job timeouts, failures and expiry."""
@@ -74,6 +78,7 @@ class QueueManager:
         self._subscribers = subscribers
         self._dead_letters = DeadLetters(raft_group)
         self._gaps = Gaps(raft_group)
+        self._deleted = DeletedJobs(0)  # a new one for each leadership
         self._members: dict[int, QueueMember] = {}  # by member id
         self._dispatchers: dict[int, Dispatcher] = {}  # by group id; empty unless this node leads
         self._stale: set[int] = set()  # ids of changed queues whose dispatchers do not know yet
@@ -143,6 +148,9 @@ class QueueManager:
         if self._clock is None:
             return
         now_s, left_us = self._clock(), SLICE_US
+        if skips := self._machine.groups.skips:
+            self._machine.groups.skips = []
+            self._deleted.add(skips)
         for group_id in changed:
             if left_us <= 0 and group_id in self._dispatchers:
                 self._stale.add(group_id)
@@ -184,12 +192,14 @@ class QueueManager:
         if isinstance(group, Refused):
             self._dispatchers.pop(group_id, None)
             self.failures.pop(group_id, None)
+            self._deleted.forget(group_id)
         elif dispatcher is not None:
             self._expires_s = self._overdue_s = 0.0  # settings changed, or a member left
             self._notify_lost(dispatcher.changed(now_s))
         elif group.kind == entry_pb2.GROUP_QUEUE:
             dispatcher = Dispatcher(group, self._machine.topics, self._subscribers, now_s)
             self._dispatchers[group_id] = dispatcher
+            self._deleted.recall(group)
             for member in self._members.values():
                 if member.group_id == group_id:
                     member.report_in_flight(dispatcher, now_s)
@@ -208,7 +218,8 @@ class QueueManager:
         self._clock = clock
         self._expires_s = self._overdue_s = self._resumes_s = 0.0  # by the new clock
         lanes = Lanes(self._raft_group, self.ack_batcher, self._spawn)
-        self._machine.groups.settles = []
+        self._machine.groups.settles, self._machine.groups.skips = [], []
+        self._deleted = DeletedJobs(self._machine.applied_index)
         try:
             budget = YieldBudget()
             for group in self._machine.groups.active():
@@ -220,7 +231,7 @@ class QueueManager:
                 wait_s = min(_POLL_S, max(0.001, next_s - clock())) if self._dispatchers else None
                 await self._awake.wait(seen, wait_s)
         finally:
-            self._clock, self._machine.groups.settles = None, None
+            self._clock, self._machine.groups.settles, self._machine.groups.skips = None, None, None
             self._dispatchers.clear()
             self._stale.clear()
             self._by_topic.clear()
@@ -281,6 +292,7 @@ class QueueManager:
         if pause is not None:
             change = entry_pb2.ConfigureGroup(group_id=dispatcher.group.group_id, settings=pause)
             self._spawn(self._configure(change))
+        self._report_deleted(dispatcher)
         ranges = list(islice(dispatcher.dispatch(now_s), _RANGES_MAX))
         for job in ranges:
             topic, first = self._machine.topics.with_id(job.place[0]), job.records.first
@@ -298,6 +310,16 @@ class QueueManager:
             else:  # it has just disconnected
                 dispatcher.release(member_id)
         return len(ranges) < _RANGES_MAX
+
+    def _report_deleted(self, dispatcher: Dispatcher) -> None:
+        """Tell one worker of the jobs that retention or a trim has deleted. Until one is there, they wait."""
+        group_id = dispatcher.group.group_id
+        for topic_id in self._deleted.topic_ids(group_id):
+            if (member := self._members.get(dispatcher.worker_of(topic_id) or 0)) is not None:
+                member.report_deleted(
+                    Job(member.member_id, place, 0, Range(offsets.start, len(offsets), 0))
+                    for place, offsets in self._deleted.take(group_id, topic_id)
+                )
 
     async def _give_without_gaps(
         self, dispatcher: Dispatcher, member: QueueMember, job: Job, place: TopicPartition

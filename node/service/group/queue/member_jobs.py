@@ -88,6 +88,10 @@ class MemberJobs:
         if ranges:
             self._send(pb.GroupMessage(lost_jobs=pb.JobRanges(ranges=ranges)))
 
+    def report_deleted(self, jobs: Iterable[Job]) -> None:
+        if ranges := self._ranges(jobs):
+            self._send(pb.GroupMessage(deleted_jobs=pb.JobRanges(ranges=ranges)))
+
     # For the session.
 
     async def take(self, message: service_pb2.MemberMessage) -> service_pb2.GroupMessage | None:

@@ -68,6 +68,8 @@ class Locator:
             found -= 1  # the records before that place are read
         moved = cursor.at(found, is_certain=is_certain)
         moved.token = cursor.token.merged(token)
+        if isinstance(moved, Cursor):
+            moved.note_seek(cursor.next_offset, is_offset=bool(where.offset))
         return moved
 
     async def offsets(self, wanted: Mapping[TopicPartition, StartAt]) -> dict[TopicPartition, int]:

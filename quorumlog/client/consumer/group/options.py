@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -77,17 +78,19 @@ class GroupOptions:
         check_numbers(self, {"commit_interval_ms": 1, "session_timeout_ms": 1_000})
         for name in ("on_assigned", "on_revoked", "on_lost", "on_gap"):
             callback(name, getattr(self, name))
+        if inspect.iscoroutinefunction(self.on_gap):
+            raise errors.WrongType("on_gap: expected a plain function, because it is not awaited")
+
+    def describe_gap(self, partition: TopicPartition, first: int, after: int) -> str:
+        """Return the message for records that were deleted before the group read them."""
+        place = f"{partition.topic}/{partition.partition}"
+        return (
+            f"group {self.group}: {place}: offsets {first} to {after - 1} were deleted before they were read"
+        )
 
     def report_gap(self, partition: TopicPartition, first: int, after: int) -> None:
         """Log a warning and call `on_gap` for records that were deleted before the group read them."""
-        place = f"{partition.topic}/{partition.partition}"
-        log.warning(
-            "group %s: %s: offsets %d to %d were deleted before they were read",
-            self.group,
-            place,
-            first,
-            after - 1,
-        )
+        log.warning("%s", self.describe_gap(partition, first, after))
         if self.on_gap is not None:
             try:
                 self.on_gap(partition, first, after)

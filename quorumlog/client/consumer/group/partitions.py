@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
-import re
 import time
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
@@ -20,12 +19,13 @@ from quorumlog.client.base.retries import Backoff, Retry
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer import history
+from quorumlog.client.consumer.evidence import warn_of_left_loop
+from quorumlog.client.consumer.group.offset_notes import OffsetNotes, metadata_of
 from quorumlog.client.consumer.group.options import Claim, GroupOptions, OffsetStore, OnPartitions
 from quorumlog.client.consumer.group.reading import GroupReading
 from quorumlog.client.consumer.group.stream import MemberStream
 from quorumlog.client.consumer.group.subscription import why_unreadable
 from quorumlog.proto import service_pb2
-from quorumlog.proto.protocol import SOUGHT
 from quorumlog.proto.token import Token
 
 log = logging.getLogger("quorumlog.client")
@@ -35,7 +35,6 @@ pb = service_pb2
 _LOOK_S: Final = 0.02  # poll interval while the user is still processing a record
 _CLAIM_AGAIN: Final = Backoff(first_s=0.2, most_s=5.0)  # in the program's own database
 _ASSIGNING_S: Final = 3.0  # a leader gathers members for up to two seconds before it assigns partitions
-_SOUGHT: Final = re.compile(f"{SOUGHT}([0-9]+)")
 
 _Assignment = service_pb2.GroupOffset
 _Key: TypeAlias = tuple[int, int, int]  # of an assignment: the topic's id, the partition and the fence
@@ -56,6 +55,7 @@ class MemberPartitions:
       of the group's offsets increases the fence, so that older commits are rejected.
     - If a partition is lost before its delivered records are committed, the next commit raises GroupFenced.
     - No records are delivered while the outcome of a transaction with this consumer's offsets is unknown.
+    - No commit passes deleted records before the application is told of them.
     """
 
     def __init__(
@@ -78,6 +78,9 @@ class MemberPartitions:
         self._returning: dict[TopicPartition, _Assignment] = {}  # being released
         # Lost assignments with records that the user did not commit, and the offsets that would cover those.
         self._abandoned: dict[_Key, tuple[TopicPartition, range]] = {}
+        self._skipped: dict[TopicPartition, range] = {}  # see OffsetNotes; only with an offset store
+        self._maybe_saved: set[TopicPartition] = set()  # rewound, maybe to before the offset store's offset
+        self._redelivered: dict[TopicPartition, int] = {}  # as of the last warning
         self._outcome: Callable[[], Awaitable[bool]] | None = None  # of a transaction: see failed()
         self._calling = asyncio.Lock()  # one callback at a time
         self._committing = asyncio.Lock()  # an older commit that is tried again must not undo a newer one
@@ -158,6 +161,8 @@ class MemberPartitions:
         held_s = self.options.session_timeout_ms / 1000 + _ASSIGNING_S if self._stream.joins > 1 else 0.0
         for each in partitions:
             partition = TopicPartition(each.topic, each.partition)
+            if self._is_read(partition) and self._reading.position(partition) < each.start:
+                return False  # the application has yet to be told of deleted records
             if max(each.offset, each.start) >= each.end or each.HasField("stopped_at"):
                 continue
             if each.member_id == self._stream.member_id:
@@ -173,21 +178,22 @@ class MemberPartitions:
         """Start reading the partitions that the leader has assigned."""
         assignments = dict(zip(places(given), given.partitions, strict=True))
         token = Token(given.token)
+        for assignment in assignments.values():
+            if assignment.HasField(
+                "gap_start"
+            ):  # the fetch then meets the gap, like that of a running member
+                assignment.offset = assignment.gap_start
         if self.options.offsets is not None and not await self._claim(self.options.offsets, assignments):
             return
         for assignment in assignments.values():
             granted_at, landed = self._landed.get((assignment.topic_id, assignment.partition), (0, 0))
             if granted_at == assignment.granted_at:  # a repeat: the leader had not yet seen this assignment
                 assignment.offset = max(assignment.offset, landed)
-                assignment.ClearField("gap_start")
         self._abandon(assignments)  # the group's offsets were reset
-        self._reading.add(given.partitions, token)
+        self._reading.add(given.partitions, token, self._stream.group_id)
         self._assignments |= assignments
         self._committed |= {partition: assignment.offset for partition, assignment in assignments.items()}
-        try:
-            await self._call(self.options.on_assigned, assignments)
-        finally:  # a consumer that closes meanwhile commits, and the group then forgets its gaps
-            self._reading.report_gaps(assignments)
+        await self._call(self.options.on_assigned, assignments)
         # The callback may have been slow: some partitions may have been lost or reassigned since.
         self._reading.start(_in_turn(_kept(assignments, self._assignments), assignments))
         self._wake()
@@ -201,10 +207,7 @@ class MemberPartitions:
         failures = 0
         while True:
             try:
-                if inspect.iscoroutinefunction(store.claim):
-                    stored = await awaited_off_loop(store.claim(self.options.group, claims))
-                else:
-                    stored = await in_thread(store.claim, self.options.group, claims)
+                stored = await self._stored(store, claims)
                 break
             except errors.GroupFenced as error:
                 log.warning("group %s: %s", self.options.group, error)
@@ -224,9 +227,22 @@ class MemberPartitions:
                 break
             await asyncio.sleep(_LOOK_S)
         for partition, offset in stored.items():
-            assignments[partition].offset = offset
-            assignments[partition].ClearField("gap_start")  # a fetch shows whether this offset has one
+            skipped = self._skipped[partition] = OffsetNotes.parse(assignments[partition].metadata).skipped
+            if offset not in skipped:
+                del self._skipped[partition]
+            assignments[partition].offset = skipped.stop if offset in skipped else offset
         return True
+
+    async def _stored(
+        self, store: OffsetStore, claims: Mapping[TopicPartition, Claim]
+    ) -> Mapping[TopicPartition, int]:
+        """Claim partitions in the offset store, and return its offsets. Raises whatever the store does."""
+        stored: Mapping[TopicPartition, int]
+        if inspect.iscoroutinefunction(store.claim):
+            stored = await awaited_off_loop(store.claim(self.options.group, claims))
+        else:
+            stored = await in_thread(store.claim, self.options.group, claims)
+        return stored
 
     async def release(self, partitions: Iterable[TopicPartition]) -> None:
         """Wait for the records in flight, commit, and release the partitions."""
@@ -284,7 +300,20 @@ class MemberPartitions:
             offsets = self._reading.done(partitions)
         elif self.options.commit == "before" and not self._is_undone:
             offsets = self._reading.positions(partitions)  # the count may exceed what the user has received
-        return [_commit_of(self._assignments[partition], offsets[partition]) for partition in partitions]
+        return [self._commit_of(self._assignments[each], offsets[each]) for each in partitions]
+
+    def _commit_of(self, assignment: _Assignment, offset: int) -> _Assignment:
+        """Build the message that commits an offset, with the fence of the partition's assignment."""
+        partition = TopicPartition(assignment.topic, assignment.partition)
+        if self.options.offsets is not None and (removed := self._reading.removed_before(partition, offset)):
+            self._skipped[partition] = removed
+        return pb.GroupOffset(
+            topic_id=assignment.topic_id,
+            partition=assignment.partition,
+            offset=offset,
+            granted_at=assignment.granted_at,
+            metadata=metadata_of(self._reading.began(partition, offset), self._skipped.get(partition)),
+        )
 
     def _abandon(self, partitions: Iterable[TopicPartition]) -> None:
         """With manual commits, note which of these lost partitions had delivered but uncommitted records."""
@@ -355,7 +384,7 @@ class MemberPartitions:
         if not assignments:
             return
         await self._stream.commit(
-            [_commit_of(assignment, offsets[partition]) for partition, assignment in assignments.items()]
+            [self._commit_of(assignment, offsets[each]) for each, assignment in assignments.items()]
         )
         kept = {partition: offsets[partition] for partition in _kept(assignments, self._assignments)}
         self._committed |= kept
@@ -395,6 +424,62 @@ class MemberPartitions:
             if self._assignments.get(partition) is assignment:
                 self._reading.rewind(partition, before)
             raise
+
+    async def skip_gap(self, partition: TopicPartition, error: errors.OffsetOutOfRange) -> None:
+        """Move the group past records that were deleted before it read them, and raise an error for them.
+
+        The commit comes first, so that a program that the error ends does not get it again. If the partition
+        has been reassigned, this returns, and the next owner gets the error.
+        """
+        first, after = self._reading.position(partition), error.earliest
+        # Unlike trimmed records, lost ones can follow records that still exist and are not processed yet.
+        is_ahead = self._committed[partition] not in self._reading.equivalents(partition, first)
+        self.options.report_gap(partition, first, after)  # the error is lost if the read is cancelled
+        self._reading.rewind(partition, after)
+        if self.options.offsets is not None:
+            self._skipped[partition] = range(first, after)
+        if not (error.is_lost and is_ahead and self.options.commit == "manual"):
+            try:
+                await self.on_seek(partition, first)
+            except BaseException as failure:
+                self._skipped.pop(partition, None)
+                if isinstance(failure, errors.GroupFenced):
+                    return
+                raise
+        raise (errors.RecordLost if error.is_lost else errors.RecordTrimmed)(
+            self.options.describe_gap(partition, first, after),
+            metadata={**error.metadata, "topic": partition.topic, "first": str(first)},
+            hint="the group now continues after them; to skip such records without an error, pass on_gap",
+        )
+
+    def redeliver(self, first: int) -> None:
+        """Deliver the records in flight again, from index `first` on, because their loop was left."""
+        rewound = self._reading.redeliver(first)
+        if self.options.offsets is not None:
+            self._maybe_saved.update(rewound)
+        else:
+            self._warn_of_redelivery(rewound)
+
+    def _warn_of_redelivery(self, offsets: dict[TopicPartition, int]) -> None:
+        if offsets and offsets != self._redelivered:  # a program may retry a record many times
+            self._redelivered = offsets
+            partition, offset = next(iter(offsets.items()))
+            warn_of_left_loop(*partition, offset)
+
+    async def _skip_saved(self, store: OffsetStore) -> None:
+        """Move the partitions that redeliver() has rewound past the records that the offset store has."""
+        assignments = {each: self._assignments[each] for each in self._read if each in self._maybe_saved}
+        try:
+            stored = await self._stored(store, {each: _claim_of(own) for each, own in assignments.items()})
+        except errors.GroupFenced:
+            self._undone()
+        else:
+            unsaved = self.positions_in(_kept(assignments, self._assignments))
+            for partition in [each for each, at in unsaved.items() if at < stored.get(each, 0)]:
+                self._reading.rewind(partition, stored[partition])
+                del unsaved[partition]
+            self._warn_of_redelivery(unsaved)
+        self._maybe_saved.clear()
 
     def positions(self) -> dict[TopicPartition, tuple[_Assignment, int]]:
         """Return the positions to rewind to if an at-most-once commit fails; {} in other commit modes."""
@@ -521,7 +606,7 @@ class MemberPartitions:
         return pb.GroupCommit(
             group_id=self._stream.group_id,
             member_id=self._stream.member_id,
-            offsets=[_commit_of(self._assignments[partition], offsets[partition]) for partition in news],
+            offsets=[self._commit_of(self._assignments[each], offsets[each]) for each in news],
         )
 
     def _check_advance(self, offset_count: int, input_count: int) -> None:
@@ -576,6 +661,8 @@ class MemberPartitions:
         If the external offset store has rejected a save, drop the assignment and rejoin the group. If a
         transaction with this consumer's offsets has an unknown outcome, find out whether it committed.
         """
+        if self._maybe_saved and self.options.offsets is not None:
+            await self._skip_saved(self.options.offsets)
         if self._is_undone:
             self._is_undone = False
             self._stream.abort()  # the leader reassigns the partitions, and they are claimed again
@@ -628,17 +715,6 @@ def _claim_of(assignment: _Assignment) -> Claim:
     claim.restored_ends = tuple(
         each for each in assignment.restored_ends.items() if each[0] <= assignment.granted_at
     )
-    mark = _SOUGHT.fullmatch(assignment.metadata)
-    if mark is not None and int(mark[1]) <= assignment.granted_at:
-        claim.sought_at = int(mark[1])
+    if (sought_at := OffsetNotes.parse(assignment.metadata).sought_at) <= assignment.granted_at:
+        claim.sought_at = sought_at
     return claim
-
-
-def _commit_of(assignment: _Assignment, offset: int) -> _Assignment:
-    """Build the protobuf message that commits an offset, with the fence of the partition's assignment."""
-    return pb.GroupOffset(
-        topic_id=assignment.topic_id,
-        partition=assignment.partition,
-        offset=offset,
-        granted_at=assignment.granted_at,
-    )

@@ -1,0 +1,65 @@
+"""DeletedJobs: the jobs that retention or a trim has deleted, until a worker is told of them. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.history import Event, events_of, lost_count
+from quorumlog.node.machine.group.skipping import QueueSkip
+from quorumlog.node.service.group.assignors import PartitionKey
+from quorumlog.proto.stamp import raft_index_of
+
+
+class DeletedJobs:
+    """Collects what the queues have lost, for one leadership.
+
+    The state machine keeps no record of a queue's gaps, but passes each trim to the leader. For the time
+    before this leadership, the queue's events stand in. They cover only its last MAX_EVENTS partitions, and
+    have a number of jobs instead of a range.
+    """
+
+    def __init__(self, applied_index: int) -> None:
+        self._began_index = applied_index
+        # By group id and topic id. The partitions are examined only when a worker is there to be told.
+        self._skips: dict[int, dict[int, QueueSkip]] = {}
+        self._earlier: dict[int, dict[int, dict[int, range]]] = {}  # likewise, and by partition
+
+    def add(self, skips: Iterable[QueueSkip]) -> None:
+        """Note trims that the state machine has applied."""
+        for skip in skips:
+            own = self._skips.setdefault(skip.group_id, {})
+            if (first := own.get(skip.topic_id)) is not None:  # the topic may have gained partitions since
+                skip.offsets[: len(first.offsets)] = first.offsets
+            own[skip.topic_id] = skip
+
+    def recall(self, group: Group) -> None:
+        """Note a queue's trims from before this leadership, unless it has completed a job since."""
+        for event in map(Event._make, events_of(group.history)):
+            ownership, number = group.topics.get(event.topic_id), event.partition
+            is_later = raft_index_of(event.stamp) > self._began_index
+            if is_later or ownership is None or number >= len(ownership):
+                continue
+            if (count := lost_count(event)) and ownership.commit_ms[number] <= event.time_ms:
+                own = self._earlier.setdefault(group.group_id, {}).setdefault(event.topic_id, {})
+                after = ownership.offset(number) or 0
+                own[number] = range(max(0, after - count - len(own.get(number, ()))), after)
+
+    def topic_ids(self, group_id: int) -> list[int]:
+        """Return the topics in which a queue has lost jobs."""
+        return list(self._earlier.get(group_id, {}) | self._skips.get(group_id, {}))
+
+    def take(self, group_id: int, topic_id: int) -> Iterator[tuple[PartitionKey, range]]:
+        """Remove and yield the deleted offsets in each partition of a topic."""
+        ranges = self._earlier.get(group_id, {}).pop(topic_id, {})
+        if (skip := self._skips.get(group_id, {}).pop(topic_id, None)) is not None:
+            for number, (stored, start) in enumerate(zip(skip.offsets, skip.starts, strict=False)):
+                if 0 < stored < start:
+                    first = ranges[number].start if number in ranges else stored - 1
+                    ranges[number] = range(first, start - 1)
+        return (((topic_id, number), each) for number, each in ranges.items() if each)
+
+    def forget(self, group_id: int) -> None:
+        """Drop everything about a deleted group."""
+        self._skips.pop(group_id, None)
+        self._earlier.pop(group_id, None)
