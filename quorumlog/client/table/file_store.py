@@ -12,11 +12,13 @@ directory for temporary files.
 from __future__ import annotations
 
 import heapq
+import logging
 import os
 import sqlite3
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from operator import itemgetter
+from pathlib import Path
 from typing import Final
 
 from quorumlog.client.base.errors import InvalidRequest
@@ -24,6 +26,9 @@ from quorumlog.client.base.records import Record
 from quorumlog.client.consumer.history import Mark, marks_of
 from quorumlog.client.table.store import TableEntry
 
+logger = logging.getLogger("quorumlog.client")
+
+_MODE: Final = 0o600  # the file has the values in plain text, even those of an encrypted topic
 _SCHEMA: Final = """
 pragma locking_mode = exclusive;
 pragma journal_mode = wal;
@@ -60,6 +65,7 @@ _BEFORE_STAGED: Final = (
     "(select * from quorumlog_table where key not in (select key from quorumlog_replaced))",
     "(select * from quorumlog_replaced where value is not null)",
 )
+_IS_TRIMMED: Final = "offset < ? and offset < start_of(partition)"  # the first test saves most calls
 _PAGE: Final = 1_000
 
 
@@ -135,6 +141,15 @@ class FileStore:
         with self._staging() if self._has_staged else self._database:
             self._database.execute("delete from quorumlog_tombstones where append_time_ms <= ?", (until_ms,))
 
+    def trim(self, starts: Mapping[int, int]) -> None:
+        database, highest = self._database, (max(starts.values()),)
+        database.create_function("start_of", 1, lambda partition: starts.get(partition, 0))
+        has_staged = self._has_staged
+        with self._staging() if has_staged else database:
+            database.execute(f"delete from quorumlog_table where {_IS_TRIMMED}", highest)
+            if has_staged:
+                database.execute(f"update quorumlog_replaced set value = null where {_IS_TRIMMED}", highest)
+
     def clear(self) -> None:
         self._database.rollback()
         with self._database:
@@ -174,6 +189,10 @@ class FileStore:
 
 def _connect(path: str) -> sqlite3.Connection:
     """Open a file with exclusive access. Raises InvalidRequest."""
+    if path not in ("", ":memory:"):
+        # Never open a file that exists: closing it would release the lock of another table in this process.
+        with suppress(OSError):  # SQLite reports why it cannot be created
+            os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, _MODE))
     try:
         database = sqlite3.connect(path, timeout=0, check_same_thread=False)
         try:
@@ -183,6 +202,7 @@ def _connect(path: str) -> sqlite3.Connection:
                     row[1] for row in database.execute(f"pragma table_info({table})")
                 ]:
                     database.execute(_ADD_APPEND_TIME.format(table))
+            _restrict(database)
         except BaseException:
             database.close()
             raise
@@ -191,3 +211,15 @@ def _connect(path: str) -> sqlite3.Connection:
         problem = "the file is in use by another table" if is_locked else str(error)
         raise InvalidRequest(f"store {path}: {problem}") from error
     return database
+
+
+def _restrict(database: sqlite3.Connection) -> None:
+    """Make an existing file private. SQLite gives its mode to the side files that it creates later."""
+    _, _, path = database.execute("pragma database_list").fetchone()
+    for suffix in ("", "-wal", "-shm", "-journal") if path else ():
+        try:
+            Path(path + suffix).chmod(_MODE)
+        except FileNotFoundError:
+            continue
+        except OSError as error:
+            logger.warning("store %s: cannot set its mode to %o: %s", path + suffix, _MODE, error.strerror)

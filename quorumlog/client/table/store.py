@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Generic, NamedTuple, Protocol, TypeAlias
 
 from quorumlog.client.base.records import Record, V
@@ -67,6 +67,9 @@ class Store(Protocol):
 
     def purge(self, until_ms: int) -> None:
         """Forget tombstones appended up to `until_ms`. Call only after reading all partitions that far."""
+
+    def trim(self, starts: Mapping[int, int]) -> None:
+        """Forget the entries, staged or not, whose records are before these offsets of their partitions."""
 
     def clear(self) -> None:
         """Delete all entries, tombstones, positions and staged records."""
@@ -134,6 +137,15 @@ class MemoryStore:
 
     def purge(self, until_ms: int) -> None:
         self._tombstones = {key: each for key, each in self._tombstones.items() if each[1] > until_ms}
+
+    def trim(self, starts: Mapping[int, int]) -> None:
+        entries, replaced, start_of = self._entries, self._replaced, starts.get
+        for key in [key for key, found in entries.items() if found[2] < start_of(found[1], 0)]:
+            del entries[key]
+            self._visible_count -= key not in replaced
+        for key in [key for key, found in replaced.items() if found and found[2] < start_of(found[1], 0)]:
+            replaced[key] = None
+            self._visible_count -= 1
 
     def clear(self) -> None:
         self._entries.clear()

@@ -71,7 +71,7 @@ def test_a_stored_table_is_kept_when_its_last_record_is_trimmed(path, monkeypatc
         write(log, b"later")
         log.trim_topic("one", 1)
     monkeypatch.delattr(FileStore, "clear")
-    assert keys_in(path) == {b"shared", b"later"}
+    assert keys_in(path) == {b"later"}
 
 
 def save(log, store, count):

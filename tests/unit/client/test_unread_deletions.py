@@ -1,0 +1,308 @@
+"""No reader passes deleted records or missed tombstones without being told."""
+
+import asyncio
+import contextlib
+import sqlite3
+import stat
+
+import pytest
+
+import quorumlog
+from quorumlog.client import DeletesMissed, NoRecord, OffsetOutOfRange, SqlOffsets, WrongType
+from quorumlog.client.table import follower
+from quorumlog.node.cleaner import cleaner, planner
+from tests.support.waiting import UNIT_S, eventually
+
+WAIT_MS = int(20_000 * UNIT_S)
+IDLE_MS = 50
+
+
+@pytest.fixture
+def log(tmp_path):
+    with quorumlog.open(tmp_path / "log") as log:
+        log.create_topic("t")
+        write(log, 2)
+        yield log
+
+
+def write(log, count, topic="t", partition=0):
+    with log.producer() as producer:
+        producer.send_many(topic, [b"x"] * count, partition=partition)
+
+
+def offsets(records):
+    return [record.offset for record in records]
+
+
+def lose_2_to_8(log):
+    write(log, 8)
+    log.trim_topic("t", 8)
+
+
+# Groups.
+
+
+@pytest.mark.parametrize("commit", ["after", "manual", "before"])
+@pytest.mark.parametrize("restarts", [True, False])
+def test_a_group_raises_once_for_deleted_records_and_then_continues(log, commit, restarts):
+    log.commit_offsets("g", {("t", 0): 2})
+    lose_2_to_8(log)
+    with contextlib.ExitStack() as stack:
+        consumer = stack.enter_context(log.consumer("t", group="g", commit=commit))
+        with pytest.raises(OffsetOutOfRange, match="offsets 2 to 7") as raised:
+            consumer.getmany(WAIT_MS)
+        assert (raised.value.earliest, "on_gap" in raised.value.hint) == (8, True)
+        if restarts:
+            consumer.close()
+            consumer = stack.enter_context(log.consumer("t", group="g", commit=commit))
+        assert offsets(consumer.getmany(WAIT_MS)) == [8, 9]
+
+
+def test_a_member_that_never_reads_leaves_the_error_to_the_next(log):
+    log.commit_offsets("g", {("t", 0): 2})
+    lose_2_to_8(log)
+    with log.consumer("t", group="g") as consumer:
+        eventually(consumer.assignment, "it has the partition")
+        consumer.commit()
+    with log.consumer("t", group="g") as consumer, pytest.raises(OffsetOutOfRange, match="offsets 2 to 7"):
+        consumer.getone()
+
+
+async def test_a_running_member_raises_for_each_partition(tmp_path):
+    async with quorumlog.open_async(tmp_path / "log") as log:
+        await log.create_topic("t", partitions=2)
+        await log.append("t", b"x", partition=0)
+        async with log.consumer("t", group="g") as consumer:
+            await consumer.getone()
+            await consumer.pause()
+            for partition in (0, 0, 1, 1):
+                await log.append("t", b"x", partition=partition)
+            await log.trim_topic("t", -1)
+            await consumer.resume()
+            seen = []
+            while len(seen) < 4:
+                try:
+                    seen.append((await consumer.getone())[1:3])
+                except OffsetOutOfRange as error:
+                    seen.append((int(error.metadata["partition"]), "error"))
+    assert sorted(seen, key=lambda each: each[0]) == [(0, "error"), (0, 2), (1, "error"), (1, 1)]
+
+
+def test_offsets_in_a_database_do_not_repeat_the_error(log, tmp_path):
+    store = SqlOffsets(lambda: sqlite3.connect(tmp_path / "db"))
+    store.create_table()
+    with log.consumer("t", group="g", offsets=store) as consumer:
+        consumer.getone()
+    lose_2_to_8(log)
+    with log.consumer("t", group="g", offsets=store) as consumer, pytest.raises(OffsetOutOfRange):
+        consumer.getone()
+    for _ in range(2):  # neither run saves an offset
+        with log.consumer("t", group="g", offsets=store) as consumer:
+            assert consumer.getone().offset == 8
+
+
+@pytest.mark.parametrize("end", [8, 10])
+def test_process_raises_once_for_deleted_records(log, end):
+    seen = []
+    options = {"group": "g", "handler": lambda record, _: seen.append(record.offset), "idle_ms": 1}
+    log.process("t", **options)
+    write(log, end - 2)
+    log.trim_topic("t", 8)
+    with pytest.raises(OffsetOutOfRange, match="offsets 2 to 7"):
+        log.process("t", **options)
+    log.process("t", **options)
+    assert seen == [0, 1, *range(8, end)]
+
+
+def test_process_with_on_gap_continues_at_once(log):
+    seen = []
+    log.commit_offsets("g", {("t", 0): 2})
+    lose_2_to_8(log)
+    log.process(
+        "t",
+        group="g",
+        handler=lambda record, _: seen.append(record.offset),
+        on_gap=lambda *gap: seen.append(gap),
+        idle_ms=IDLE_MS,
+    )
+    assert seen == [(("t", 0), 2, 8), 8, 9]
+
+
+def test_a_coroutine_function_is_refused_as_on_gap(log):
+    async def on_gap(partition, first, after):
+        """It would never run."""
+
+    for open_reader in (log.consumer, log.processor, log.queue):
+        with pytest.raises(WrongType, match="plain function"):
+            open_reader("t", group="g", on_gap=on_gap)
+
+
+# Queues.
+
+
+def work(log, **options):
+    seen = []
+    with log.queue("t", group="q", idle_ms=IDLE_MS, **options) as queue:
+        queue.run(lambda job: seen.append(job.record.offset))
+    return seen
+
+
+@pytest.mark.parametrize("reopens", [False, True])
+def test_a_worker_is_told_once_of_deleted_jobs(log, tmp_path, caplog, reopens):
+    assert work(log) == [0, 1]
+    lose_2_to_8(log)
+    gaps = []
+    with contextlib.ExitStack() as stack:
+        if reopens:
+            log.close()
+            log = stack.enter_context(quorumlog.open(tmp_path / "log"))
+        assert work(log, on_gap=lambda *gap: gaps.append(gap)) == [8, 9]
+        assert work(log, on_gap=lambda *gap: gaps.append(gap)) == []
+    assert gaps == [(("t", 0), 2, 8)]
+    assert caplog.text.count("offsets 2 to 7 were deleted") == 1
+
+
+def test_a_running_worker_warns_of_a_deleted_job_that_later_ones_have_overtaken(log, caplog):
+    with log.queue("t", group="q") as queue:
+        queue.next_job().nack(delay="1h")
+        queue.next_job().ack()
+        log.trim_topic("t", "latest")
+        eventually(lambda: "t/0: offsets 0 to 1 were deleted" in caplog.text, "the worker has warned")
+
+
+def test_a_trim_of_completed_jobs_is_no_gap(log):
+    work(log)
+    log.trim_topic("t", "latest")
+    write(log, 1)
+    gaps = []
+    assert (work(log, on_gap=lambda *gap: gaps.append(gap)), gaps) == ([2], [])
+
+
+# Tombstones.
+
+
+@pytest.fixture
+def compacted(tmp_path, monkeypatch):
+    """A log whose topic "users" has ada, bob and eve, and is compacted at every chance."""
+    monkeypatch.setattr(cleaner, "PAUSE_S", 0.02)
+    monkeypatch.setattr(planner, "COMPACT_BYTES", 1)
+    with quorumlog.open(tmp_path / "log", settings={"log.segment_entries": 7}) as log:
+        log.create_topic("users", cleanup="compact", delete_retention="0s")
+        log.create_topic("noise")
+        for key in (b"ada", b"bob", b"eve"):
+            log.append("users", b"admin", key=key)
+        yield log
+
+
+def delete_for_good(log, key):
+    """Delete a key, and wait until compaction has removed its tombstone."""
+    offset = log.append("users", None, key=key).offset
+
+    def is_removed():
+        log.append("noise", b"x")
+        with contextlib.suppress(NoRecord):
+            return not log.read("users", offset)
+        return True
+
+    eventually(is_removed, "the tombstone is removed")
+
+
+def keys(log, count, **options):
+    """Read and commit `count` records."""
+    with log.consumer("users", **options) as consumer:
+        found = [consumer.getone().key for _ in range(count)]
+        if "group" in options:
+            consumer.commit()
+    return found
+
+
+@pytest.mark.slow
+def test_a_reader_that_has_missed_a_tombstone_raises_until_the_user_chooses(compacted):
+    log = compacted
+    for group in ("rebuilds", "stateless", "process"):
+        keys(log, 1, group=group)
+    with log.consumer("users", group="uncommitted") as consumer:
+        consumer.getone()
+    delete_for_good(log, b"ada")
+    for options in ({"start": 1}, {"group": "uncommitted"}, {"group": "rebuilds"}, {"group": "rebuilds"}):
+        with pytest.raises(DeletesMissed) as raised:
+            keys(log, 1, **options)
+        assert "strict=False" in raised.value.hint
+    with log.consumer("users") as consumer:
+        eventually(lambda: consumer.highwater("users", 0), "it has fetched from the start")
+        consumer.seek("users", 0, 3)
+        with pytest.raises(DeletesMissed):
+            consumer.getone()
+    options = {"group": "process", "handler": lambda record, results: None, "idle_ms": IDLE_MS}
+    with pytest.raises(DeletesMissed):
+        log.process("users", **options)
+    log.process("users", strict=False, **options)
+    assert keys(log, 1, group="stateless", strict=False) == [b"bob"]
+    log.seek_group("rebuilds", "earliest")
+    assert keys(log, 1, group="rebuilds") + keys(log, 1, group="rebuilds") == [b"bob", b"eve"]
+
+
+@pytest.mark.slow
+def test_a_reader_that_begins_after_a_tombstone_was_removed_never_raises(compacted):
+    log = compacted
+    log.commit_offsets("older", {("noise", 0): 0})
+    delete_for_good(log, b"ada")
+    for group in ("new", "older"):  # each is restarted half-way
+        assert keys(log, 1, group=group) + keys(log, 1, group=group) == [b"bob", b"eve"]
+    assert keys(log, 1, start=-1) == [b"eve"]
+    with log.consumer("users") as consumer:
+        bob = consumer.getone()
+        consumer.pause()
+        consumer.resume()
+        eve = consumer.getone()
+        consumer.seek("users", 0, eve.offset)
+        assert (bob.key, consumer.getone()) == (b"bob", eve)
+
+
+# Tables.
+
+
+@pytest.mark.parametrize("store", [None, "table.db"])
+def test_an_open_table_forgets_trimmed_keys(log, tmp_path, store):
+    log.create_topic("users", partitions=2)
+    with log.table("users", store=store and tmp_path / store) as users:
+        for key, partition in ((b"ada", 0), (b"bob", 0), (b"eve", 1)):
+            log.append("users", b"admin", key=key, partition=partition)
+        assert users.get(b"ada", consistency="session") == b"admin"
+        log.trim_topic("users", 1, partition=0)
+        assert users.get(b"ada", consistency="linearizable") is None
+        assert (users.count(), sorted(dict(users.items()))) == (2, [b"bob", b"eve"])
+
+
+@pytest.mark.slow
+async def test_an_idle_table_forgets_trimmed_keys_by_itself(tmp_path, monkeypatch):
+    monkeypatch.setattr(follower, "_LOOK_S", 0.05)
+    async with quorumlog.open_async(tmp_path / "log") as log:
+        await log.create_topic("users")
+        async with log.table("users") as users:
+            await users.put(b"ada", b"admin")
+            await log.trim_topic("users", "latest")
+            async with asyncio.timeout(WAIT_MS / 1000):
+                while await users.count():
+                    await log.describe_topic("users")
+            assert await users.get(b"ada") is None
+
+
+def test_a_stored_table_forgets_keys_that_were_trimmed_while_it_was_closed(log, tmp_path):
+    with log.table("t", store=tmp_path / "table.db") as table:
+        table.put(b"ada", b"admin")
+        kept = table.put(b"bob", b"admin")
+    log.trim_topic("t", kept.offset)
+    with log.table("t", store=tmp_path / "table.db") as table:
+        assert table.items() == [(b"bob", b"admin")]
+
+
+@pytest.mark.parametrize("exists", [False, True])
+def test_only_its_owner_can_read_a_table_store(log, tmp_path, exists):
+    if exists:
+        (tmp_path / "table.db").touch()
+        (tmp_path / "table.db").chmod(0o644)
+    with log.table("t", store=tmp_path / "table.db") as table:
+        table.put(b"ada", b"secret")
+        modes = {each.name: stat.S_IMODE(each.stat().st_mode) for each in tmp_path.glob("table.db*")}
+    assert modes == {"table.db": 0o600, "table.db-wal": 0o600}
