@@ -145,6 +145,7 @@ def processing(client, name):
         processor.drop()
         for record in (batch := next(iter(processor))):
             batch.send(output, record.value)
+        processor.commit()
     while client.end_offsets(output)[0] < 4:
         client.process(
             name, group=name, handler=lambda each, results: results.send(output, each.value), idle_ms=200

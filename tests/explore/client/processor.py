@@ -1,7 +1,7 @@
 """Processors and process(), on an embedded log in virtual time.
 
-Workers of one group start, stop, are cancelled, fail, drop batches and are slow, while records arrive,
-streams break, and commits or their responses are lost.
+Workers of one group start, stop, are cancelled, fail, drop batches, leave loops and are slow, while records
+arrive, streams break, and commits or their responses are lost.
 
 Each input must have its result exactly once, in the order of its partition. No worker may get an error, so
 neither defence against repeated records may raise a false alarm.
@@ -105,6 +105,8 @@ class Program:
             async with self._log.processor("a", group="g", **options) as processor:
                 async for batch in processor:
                     for record in batch:
+                        if self._happens(0.3 / (len(batch) + 10)):
+                            break
                         self._send(record, batch)
                     await self._meet_mishap()
                     if self._happens(0.05):

@@ -35,6 +35,7 @@ def work_plainly(
                     call = handle(record)
                     if store is not None:
                         ledger.save(store, call, record)
+            consumer.commit()
     elif program.kind == "queue":
         with client.queue(ledger.topic, group=ledger.name, idle_ms=_IDLE_MS) as queue:
             while len(calls) < count and (job := queue.next_job()):
@@ -50,3 +51,4 @@ def work_plainly(
             while len(calls) < count and (batch := steps.next_batch()):
                 for record in batch:
                     batch.send(ledger.name, handle(record).result)
+            steps.commit()

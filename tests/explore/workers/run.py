@@ -198,15 +198,7 @@ class _Run:
             return last if program.stop == "cancel" else set()
         if program.kind == "processor" and program.handler == "raising":
             return everything  # it drops a step
-        if program.is_consumer and program.commit == "manual":
-            return set() if program.stop == "break" else last
-        is_block = program.closing in ("with", "except inside with")
-        if program.kind == "processor":
-            return set() if program.stop == "break" and is_block else last
-        if program.is_batched:
-            return set() if program.stop == "break" else last
-        is_block |= program.closing == "with the client"
-        return set() if program.stop in ("break", "return") and is_block else last
+        return set() if program.stop == "break" else last  # only that program commits before it leaves
 
 
 def _topic(partitions: int, has_gaps: bool) -> str:

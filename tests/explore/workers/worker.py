@@ -152,7 +152,8 @@ class Worker:
                 continue
             if not await self._handle_all(delivery):
                 return None
-            if program.is_consumer and program.commit == "manual":
+            is_done = self._is_stopping and program.stop == "break" and program.kind != "queue"
+            if is_done or (program.is_consumer and program.commit == "manual"):
                 await _done(self._reader.commit())
             if self._is_stopping and program.stop in ("break", "return"):
                 return None
