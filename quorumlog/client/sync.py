@@ -1475,7 +1475,7 @@ class Client(Surface):
         enable_idempotence: bool = True,
         max_record_size: int = RECORD_BYTES_MAX,
         linger_ms: int = 0,
-        exit_flush_ms: int = 5_000,
+        exit_flush_ms: int | None = None,
         partitioner: Partitioner | None = None,
         on_delivery: OnDelivery | None = None,
         key_serializer: Callable[[K], bytes] | None = None,
@@ -1494,7 +1494,7 @@ class Client(Surface):
         extra.
         `enable_idempotence`: whether the cluster deduplicates the producer's own retries.
         `linger_ms`: how long a record may wait for others while no batch is in flight.
-        `exit_flush_ms`: how long a process that exits without close() waits for records in flight.
+        `exit_flush_ms`: limits the wait of a process that exits without close(); None waits as close() does.
         `partitioner`: takes the key (bytes or None) and the partition count, and returns a partition. The
         default is Kafka's murmur2 hash of the key.
         `on_delivery`: called for each record with (None, RecordMetadata), or with the error and metadata
