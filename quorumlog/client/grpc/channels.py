@@ -15,6 +15,7 @@ from quorumlog.client.base.loop_thread import refuse_gevent
 from quorumlog.client.base.threads import patched_by_gevent
 from quorumlog.client.connection.link import lost
 from quorumlog.client.connection.tls import Stamp, Tls
+from quorumlog.client.grpc.cancelled_calls import CancelledCalls
 from quorumlog.client.grpc.credentials import credentials, login_metadata
 from quorumlog.client.transport.names import resolve
 from quorumlog.client.transport.tcp import cause_of
@@ -80,6 +81,7 @@ class Channels:
         """Load the TLS credentials, if any. Raises UnknownOption if their files cannot be read."""
         self.metadata: tuple[tuple[str, str | bytes], ...] = login_metadata(tls)
         self.stamp: Stamp | None = None  # of the files that `_credentials` were made of
+        self.cancelled_calls = CancelledCalls()
         self._options = [*_OPTIONS, ("grpc.primary_user_agent", user_agent)]
         self._tls = tls
         self._has_opened = False
@@ -108,11 +110,15 @@ class Channels:
     async def flush(self) -> None:
         """Wait for the events of cancelled calls. On a closed loop, they make the next loop print errors."""
         if self._has_opened:
-            # gRPC delivers events in order, so those of this channel, which never connects, come last.
-            # One round is not always enough: a cancelled stream ends in several steps, in gRPC's threads.
-            async with grpc.aio.insecure_channel("localhost", options=self._options) as channel:
-                for _ in range(5):
-                    await channel.wait_for_state_change(grpc.ChannelConnectivity.SHUTDOWN)
+            await self._pass_events()  # a stream that was still opening has its task afterwards
+            await self.cancelled_calls.wait()
+            await self._pass_events()  # a stream's reads complete together with its status
+
+    async def _pass_events(self) -> None:
+        """Wait for the events that gRPC has queued. Those of a channel that never connects come last."""
+        async with grpc.aio.insecure_channel("localhost", options=self._options) as channel:
+            for _ in range(2):
+                await channel.wait_for_state_change(grpc.ChannelConnectivity.SHUTDOWN)
 
     def is_current(self, stamp: Stamp | None) -> bool:
         """Return whether the TLS files of a channel are still in place."""

@@ -77,6 +77,7 @@ class GrpcTransport(Transport):
         """Open a stream that is one gRPC call. Raises Unavailable."""
         self._check_not_closed()
         call = self._methods.open(method, request, self._metadata(target))
+        self._channels.cancelled_calls.watch(call)
         stream = GrpcStream(self, target, method, call)
         self.bulk += 1
         call.add_done_callback(partial(self._stream_ended, stream))
@@ -123,7 +124,9 @@ class GrpcTransport(Transport):
     def _begin(self, target: Target, request: Message, timeout_s: float) -> GrpcRequest:
         self._check_not_closed()
         method = self._methods.call(type(request))
-        return GrpcRequest(method(request, timeout=timeout_s, metadata=self._metadata(target)), target.stake)
+        rpc = method(request, timeout=timeout_s, metadata=self._metadata(target))
+        self._channels.cancelled_calls.watch(rpc)
+        return GrpcRequest(rpc, target.stake)
 
     async def _response(self, call: GrpcRequest) -> Response:
         try:
@@ -250,6 +253,7 @@ class GrpcStream(TransportStream):
         if not self._has_written:  # gRPC never ends a write whose stream is cancelled while it connects
             self._has_written = True
             writing = spawn(writing)
+            self._transport._channels.cancelled_calls.follow(writing)
             self.rpc.add_done_callback(lambda _: writing.cancel())
         try:
             await writing
