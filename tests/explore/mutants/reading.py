@@ -19,6 +19,15 @@ _NO_ORDER_CHECK: Final = Edit(
 
 _IN_CONSUMER: Final = (
     Mutant(
+        name="a-commit-in-flight-covers-later-records",
+        path=_PARTITIONS,
+        function="MemberPartitions._cover",
+        before="offsets[key] in covering",
+        after="True",
+        tests=("tests/explore/workers/test_findings.py",),
+        unseen=_CLIENT,
+    ),
+    Mutant(
         name="a-divided-response-moves-the-position-back",
         path="quorumlog/client/consumer/cursor.py",
         function="Cursor._unpacked_together",

@@ -124,3 +124,33 @@ async def test_a_partition_that_is_released_during_its_commit_does_not_fail_the_
                 await committing
                 await commit()
         assert (await log.describe_group("g")).lag == 0
+
+
+@pytest.mark.slow
+async def test_a_commit_in_flight_does_not_cover_the_records_that_were_read_after_it(tmp_path, monkeypatch):
+    async with quorumlog.open_async(tmp_path / "log") as log, log.producer() as producer:
+        await log.create_topic("two", 2)
+        stored, released, send = asyncio.Event(), asyncio.Event(), MemberStream.commit
+
+        async def respond_late(*arguments, **options):
+            await send(*arguments, **options)
+            if not stored.is_set():
+                stored.set()
+                await released.wait()
+
+        async def read_from_both():
+            for partition in (0, 1):
+                await producer.send("two", b"x", partition=partition)
+                await first.getone()
+            assert not await first.getmany(0)
+
+        async with log.consumer("two", group="g", commit="manual") as first:
+            await read_from_both()
+            monkeypatch.setattr(MemberStream, "commit", respond_late)
+            committing = asyncio.create_task(first.commit())
+            await stored.wait()
+            await read_from_both()
+            async with log.consumer("two", group="g", commit="manual", on_assigned=lambda _: released.set()):
+                await committing
+                with pytest.raises(quorumlog.client.GroupFenced, match="before committing"):
+                    await first.commit()

@@ -15,6 +15,8 @@ import pytest
 
 import quorumlog
 from quorumlog.client import ClientClosed, ConnectionFailed, OutcomeUnknown, UnknownTopic
+from quorumlog.client.consumer.group.partitions import MemberPartitions
+from quorumlog.client.consumer.group.reading import GroupReading
 from quorumlog.embedded.log import AsyncEmbeddedLog, EmbeddedLog
 from quorumlog.proto import service_pb2
 from quorumlog.proto.protocol import MIB
@@ -445,6 +447,25 @@ def test_a_member_that_finishes_records_is_not_stalled(sync_log, way):
                 if record.offset == COUNT - 1:
                     break
     assert not lost
+
+
+async def test_a_gap_that_is_fetched_during_the_last_idle_check_is_committed(log, monkeypatch):
+    await log.process("in", handler=lambda record, results: None, **IDLE)
+    await log.redact("in", 0, (await log.append("in", b"secret")).offset)
+    is_idle, start, held = MemberPartitions.is_idle, GroupReading.start, []
+
+    async def fetch_meanwhile(group):
+        if not held:
+            return False
+        start(*held.pop())
+        while not await is_idle(group):
+            continue
+        return True
+
+    monkeypatch.setattr(GroupReading, "start", lambda *arguments: held.append(arguments))
+    monkeypatch.setattr(MemberPartitions, "is_idle", fetch_meanwhile)
+    await log.process("in", handler=lambda record, results: None, **IDLE)
+    assert (await log.describe_group("g")).lag == 0
 
 
 async def test_a_redacted_record_at_the_end_leaves_no_lag(log: AsyncEmbeddedLog) -> None:

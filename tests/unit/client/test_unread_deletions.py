@@ -10,6 +10,8 @@ import pytest
 import quorumlog
 from quorumlog.client import DeletesMissed, NoRecord, OffsetOutOfRange, SqlOffsets, WrongType
 from quorumlog.client.table import follower
+from quorumlog.copying.copier import Copier, CopyPlan
+from quorumlog.copying.ledger import CopyRefused
 from quorumlog.node.cleaner import cleaner, planner
 from tests.support.waiting import UNIT_S, eventually
 
@@ -194,14 +196,14 @@ def compacted(tmp_path, monkeypatch):
         yield log
 
 
-def delete_for_good(log, key):
+def delete_for_good(log, key, partition=0):
     """Delete a key, and wait until compaction has removed its tombstone."""
-    offset = log.append("users", None, key=key).offset
+    offset = log.append("users", None, key=key, partition=partition).offset
 
     def is_removed():
         log.append("noise", b"x")
         with contextlib.suppress(NoRecord):
-            return not log.read("users", offset)
+            return not log.read("users", offset, partition=partition)
         return True
 
     eventually(is_removed, "the tombstone is removed")
@@ -257,6 +259,58 @@ def test_a_reader_that_begins_after_a_tombstone_was_removed_never_raises(compact
         eve = consumer.getone()
         consumer.seek("users", 0, eve.offset)
         assert (bob.key, consumer.getone()) == (b"bob", eve)
+
+
+@pytest.mark.slow
+def test_offsets_in_a_database_pass_a_tombstone_that_was_removed_before_the_group_began(compacted, tmp_path):
+    log, store = compacted, SqlOffsets(lambda: sqlite3.connect(tmp_path / "db"))
+    store.create_table()
+    log.commit_offsets("g", {("noise", 0): 0})
+    delete_for_good(log, b"ada")
+    with (
+        contextlib.closing(sqlite3.connect(tmp_path / "db")) as database,
+        log.consumer("users", group="g", offsets=store) as consumer,
+    ):
+        with database:
+            store.save(database, consumer.getone(), consumer.getone())
+        eventually(
+            lambda: not consumer.getmany(10) and consumer.position("users", 0) == 4, "it is at the end"
+        )
+    log.append("users", b"admin", key=b"joe")
+    assert keys(log, 1, group="g", offsets=store) == [b"joe"]
+
+
+def copy(source, directory, **plan):
+    """Copy "users" to the log in `directory`, and return the warnings."""
+
+    async def run():
+        async with quorumlog.open_async(directory) as target:
+            await Copier(source._client, target, CopyPlan("users", "users", **plan), warnings.append).run()
+
+    warnings = []
+    source._thread.run(run())
+    return warnings
+
+
+@pytest.mark.slow
+def test_a_copy_that_has_missed_a_tombstone_stops_until_the_user_chooses(compacted, tmp_path):
+    assert copy(compacted, tmp_path / "copy") == []
+    delete_for_good(compacted, b"ada")
+    with pytest.raises(CopyRefused, match="tombstones after offset 3") as raised:
+        copy(compacted, tmp_path / "copy")
+    assert "--skip-missing" in raised.value.hint
+    assert len(copy(compacted, tmp_path / "copy", skip_missing=True)) == 1
+    assert copy(compacted, tmp_path / "copy") == []
+
+
+@pytest.mark.slow
+def test_a_copy_that_begins_after_a_tombstone_was_removed_never_stops(compacted, tmp_path):
+    delete_for_good(compacted, b"ada")
+    assert copy(compacted, tmp_path / "copy") == []
+    compacted.add_partitions("users", 2, force=True)
+    compacted.append("users", bytes(1000), key=b"joe", partition=1)  # enough for another compaction
+    delete_for_good(compacted, b"joe", partition=1)
+    assert copy(compacted, tmp_path / "copy") == []
 
 
 # Tables.

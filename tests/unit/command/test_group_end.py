@@ -27,3 +27,15 @@ async def test_records_after_the_end_stay_uncommitted(client):
             values += batch.values
     assert values == [b"1", b"2"]
     assert (await client.describe_group("g")).offsets == ends
+
+
+async def test_a_group_fails_once_for_deleted_records_unless_it_skips_them(node, client):
+    for group in ("g", "skips"):
+        await client.commit_offsets(group, {("a", 0): 0})
+    await client.trim_topic("a", 2)
+    command = "-s", node.address, "consume", "a", "-e", "-g"
+    failed = await run(None, *command, "g")
+    assert (failed.code, failed.out, "--skip-missing" in failed.err) == (1, "", True), failed.err
+    for more in [("g",), ("skips", "--skip-missing")]:
+        done = await run(None, *command, *more)
+        assert (done.code, done.out) == (0, "3\n"), done.err
