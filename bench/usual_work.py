@@ -145,6 +145,7 @@ class UsualWork:
                     batch.send("bulk", record.value)
                 count += len(batch)
                 if count >= PROCESSED:
+                    await processor.commit()
                     break
         return count
 

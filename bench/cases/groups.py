@@ -131,6 +131,7 @@ async def processing(run: Run) -> Sequence[Result]:
                         batch.send(results, record.value)
                     count += len(batch)
                     if count == _RECORDS:
+                        await processor.commit()
                         break
             return Sample(_RECORDS / (time.perf_counter() - began_s))
 

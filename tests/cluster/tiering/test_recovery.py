@@ -229,11 +229,16 @@ async def test_a_group_passes_a_gap_at_the_end_of_a_partition(tiered):
     tiered.lose(tiered.key_of(0))
     (lost,) = (await tiered.log.describe_tiering()).lost
     await tiered.log.repair_object(lost.name, accept_loss=True)
+    gaps = []
     async with tiered.log.consumer("events", group="g") as consumer:
 
         async def has_no_lag():
-            await consumer.getmany(20)
+            try:
+                await consumer.getmany(20)
+            except RecordLost as error:
+                gaps.append(error.metadata["partition"])
             await consumer.commit()
             return not (await tiered.log.describe_group("g")).lag
 
         await until(has_no_lag, units=20)
+    assert gaps.count("1") == 1

@@ -35,7 +35,7 @@ async def read_backwards(log, topic, _directory):
 
 async def read_in_group(log, topic, _directory):
     before, name, records = topic.readable, f"group-{topic.number}", []
-    async with log.consumer(topic.name, group=name, on_gap=lambda *_: None) as consumer:
+    async with log.consumer(topic.name, group=name, on_gap=lambda *_: None, strict=False) as consumer:
         await log.configure_group(name, expires_after_ms=0)
         while (more := await consumer.getmany(IDLE_MS)) or not await consumer.assignment():
             records += more
@@ -68,7 +68,7 @@ async def read_new_table(log, topic, _directory):
 
 
 async def read_stored_table(log, topic, directory):
-    """It keeps values that limits have deleted, or that were redacted, but it misses no write or deletion."""
+    """It may keep values that were redacted, but it misses no write or deletion."""
     before = topic.present
     async with log.table(topic.name, store=directory / f"{topic.name}.db") as table:
         items = dict(await table.items())

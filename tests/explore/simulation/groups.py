@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
-from quorumlog.client.base.errors import OffsetOutOfRange, QuorumlogError
+from quorumlog.client.base.errors import OffsetOutOfRange, QuorumlogError, RecordTrimmed
 from quorumlog.client.base.records import Record
 from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.transaction.processor import AsyncProcessor
@@ -117,6 +117,8 @@ class Workers:
                         await self._one_by_one(program, consumer)
                     else:
                         await self._many_at_once(program, consumer)
+            except RecordTrimmed as error:  # the group has moved past the records that retention took
+                self._cluster.trace(f"{program.name}: {error!r}")
             except OffsetOutOfRange as error:
                 self._cluster.fail(f"{program.name}: {error!r}")
             except QuorumlogError as error:

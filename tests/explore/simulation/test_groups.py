@@ -78,7 +78,7 @@ def test_without_the_token_of_the_grant_that_consumer_fails() -> None:
     """Taken away, it is noticed."""
     real = GroupReading.add
     with (
-        patch.object(GroupReading, "add", lambda self, given, token: real(self, given, NO_TOKEN)),
+        patch.object(GroupReading, "add", lambda self, given, _, group: real(self, given, NO_TOKEN, group)),
         pytest.raises(AssertionError, match="OffsetOutOfRange"),
     ):
         test_a_consumer_waits_for_a_replica_that_lags()
