@@ -14,7 +14,6 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from quorumlog.node.machine.part import Context
 
 MAX_EVENTS: Final = 32
-_GONE: Final = " records are gone"
 
 
 class Event(NamedTuple):
@@ -71,12 +70,8 @@ def events_of(history: History) -> list[Fields]:
 
 
 def lost_count(event: Event) -> int:
-    """Return how many records the group has skipped in a trim's event, or 0 for any other event."""
-    return (
-        int(event.reason.removesuffix(_GONE))
-        if event.kind == "skipped" and event.reason.endswith(_GONE)
-        else 0
-    )
+    """Return how many deleted or lost records the group has skipped in an event, whose text says so."""
+    return int(event.reason.split()[0]) if event.kind == "skipped" else 0
 
 
 def _all_events(history: History) -> Iterator[Fields]:
@@ -86,4 +81,4 @@ def _all_events(history: History) -> Iterator[Fields]:
             continue
         numbers = array("Q", trimmed)
         for partition, records in zip(numbers[:count], numbers[count:], strict=True):
-            yield *fields, partition, 1, f"{records}{_GONE}"
+            yield *fields, partition, 1, f"{records} records are gone"
