@@ -15,8 +15,8 @@ DATA_GUARDS = {
     "unit/backup": "*",
     "unit/embedded": "cleaning* closing failure redactions rewind",
     "unit/node": (
-        "cleaner compaction copies cursors directory encryption group_expiry last_records m*_batches outcomes "
-        "planner retention verify*"
+        "cleaner compaction copies cursors directory encryption group_expiry last_records m*_batches "
+        "outcomes planner retention verify*"
     ),
     "unit/client": (
         "core evidence exit_flush histories interruptions leaving mixed_batches outcomes producer slips "

@@ -1,5 +1,7 @@
 """The accepted differences from the Python API and the output of a release. Any other fails the tests."""
 
+from tests.compat.previous import COMMITS
+
 # Release -> a regular expression for whole lines of the comparison -> why they are accepted.
 ACCEPTED = {
     "e65d860": {
@@ -17,6 +19,23 @@ ACCEPTED = {
             "only a producer constructs these, from private objects"
         ),
     },
+}
+
+# Defaults that could lose or repeat records. The changelog has the upgrade step for each.
+for _commit in COMMITS[1:]:
+    ACCEPTED[_commit] = {
+        r".*\.consumer: the default of strict was False, is True": "a missed tombstone is an error",
+        r".*\.producer: the default of exit_flush_ms was 5000, is None": "the exit waits as close() does",
+    }
+CHANGED_FIELDS = {
+    "quorumlog.v1.ConsumeRecordsRequest.partition: was uint32 partition = 2, is optional uint32 partition = 2"
+}
+
+# Warnings about a configuration with which a node no longer starts, and their names in 0.2.0.
+REMOVED_EVENTS = {
+    "listener.tls_is_off_anyone_who_can_reach_or",
+    "listener.without_tls_anyone_who_reaches_or_has_full",
+    "listener.sasl_without_tls_kafka_clients_send_their_passwords",
 }
 
 # Types in released signatures that have no successor for an alias to name. They are parts of the connection

@@ -28,8 +28,8 @@ def check(client: Client, release: Build) -> None:
 
 
 def check_backup(address: str, backups: Path) -> None:
-    CHECKOUT.python(*CLI, "backup", "create", str(backups), "-s", address)
-    with quorumlog.open(f"backup:{backups}") as log:
+    made = json.loads(CHECKOUT.python(*CLI, "backup", "create", str(backups), "-s", address, "-o", "json"))
+    with quorumlog.open(f"backup:{backups}@{made['id']}") as log:  # the upgrade may give the cluster its id
         records.resume(log)
 
 

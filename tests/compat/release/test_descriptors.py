@@ -11,6 +11,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorSet
 import quorumlog.proto
 from tests.compat.previous import COMMITS
 from tests.compat.previous.build import released_build
+from tests.compat.release.accepted import CHANGED_FIELDS
 from tests.compat.release.surfaces.descriptors import breaks
 
 SAMPLE = """
@@ -57,7 +58,7 @@ def test_the_checkout_is_compatible_with_a_release(commit: str, tmp_path: Path) 
         for each in COMMITS[: COMMITS.index(commit) + 1]
     )
     today = compiled(Path(quorumlog.proto.__file__).parent, tmp_path / "set")
-    assert breaks(released, today, earlier) == []
+    assert set(breaks(released, today, earlier)) <= CHANGED_FIELDS
 
 
 @pytest.mark.parametrize(

@@ -11,6 +11,7 @@ import pytest
 from quorumlog.node.logs.events import REWORDED
 from tests.compat.previous import COMMITS
 from tests.compat.previous.build import CHECKOUT, released_build
+from tests.compat.release.accepted import REMOVED_EVENTS
 from tools.generate import log_calls
 
 RENAMED = "f248bb0"  # the last release before the names were fixed
@@ -53,10 +54,10 @@ def test_the_events_of_a_release_keep_their_name_logger_and_keys(commit: str, li
         for each in (lines_of(commit), lines)
     )
     assert ("quorumlog.node.node", "node.stopping", "message") in old
-    assert old - new == set()
+    assert {event for _, event, _ in old - new} <= REMOVED_EVENTS
 
 
 @pytest.mark.slow
 def test_the_page_has_every_name_from_before_they_were_fixed(lines: Lines) -> None:
     former = {name for _, cell in ROWS for name in re.findall(r"`(\S+)`", cell)}
-    assert names(lines_of(RENAMED)) - names(lines) == former
+    assert names(lines_of(RENAMED)) - names(lines) - REMOVED_EVENTS == former

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from quorumlog.local.addresses import free_addresses
 from tests.compat.previous import COMMITS
 from tests.compat.previous.build import CHECKOUT, Build, released_build
 from tests.compat.release.accepted import REORDERED, RETITLED
@@ -17,6 +18,8 @@ from tests.support.releases import flags
 
 def output_of(build: Build, directory: Path) -> output.Surface:
     given = flags(directory / "n1")
+    if build is CHECKOUT:  # it accepts grants only if some port identifies its clients
+        given = [*given, f"--kafka-listen={free_addresses(1)[0].client}", "--set=kafka.sasl_plaintext=true"]
     address = dict(flag.split("=", 1) for flag in given)
     with build.running("-m", "quorumlog.node", *given) as node:
         assert node.stdout.readline()

@@ -121,7 +121,7 @@ async def test_groups_go_on_at_the_same_record_after_gaps(source: Log, target: L
     await fill(source, 16)
     for offset in range(17):
         await source.commit_offsets(f"at-{offset}", {("t", 0): offset, ("t", 1): 0})
-    await source.trim_topic("t", 2)
+    await source.trim_topic("t", 2, partition=0)
     for offset in (5, 6, 8, 12, 15):
         await source.redact("t", 0, offset)
     await copy(source, target)

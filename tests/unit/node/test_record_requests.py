@@ -85,7 +85,7 @@ async def test_a_record_gets_the_node_s_time_while_the_cluster_time_is_unknown(n
 
 
 async def test_an_exact_read_that_is_linearizable_returns_its_record(stub):
-    request = ConsumeRecordsRequest(topic="orders", offset=0, exact=True)
+    request = ConsumeRecordsRequest(topic="orders", partition=0, offset=0, exact=True)
     assert [each.value for each in (await stub.Consume(request, timeout=TIMEOUT_S)).records] == [b"first"]
 
 
