@@ -9,6 +9,7 @@ from quorumlog.backup.index import Backup, BackupError, BackupTopic
 from quorumlog.backup.record_files import open_records, read_checked, rows_of
 from quorumlog.backup.target import Target
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.kafka.stored_configs import has_endless_retention
 
 _NAMES_SHOWN: Final = 5
 
@@ -22,8 +23,9 @@ def refuse_expiry(backup: Backup, target: Target, now_ms: int) -> None:
     names: list[str] = []
     for backed in backup.topics:
         topic = topics[backed.topic_id]
-        is_compacted = topic.settings.cleanup == entry_pb2.CLEANUP_COMPACT
-        age_ms = topic.settings.retention_ms or (0 if is_compacted else log_age_ms)
+        own = topic.settings
+        is_spared = own.cleanup == entry_pb2.CLEANUP_COMPACT or has_endless_retention(own.kafka_configs)
+        age_ms = own.retention_ms or (0 if is_spared else log_age_ms)
         if age_ms and _has_record_until(target, backed, topic, now_ms - age_ms):
             names.append(topic.name)
         if len(names) > _NAMES_SHOWN:

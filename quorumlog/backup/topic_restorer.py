@@ -27,6 +27,7 @@ from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.node.machine.transaction_index import PartitionTransactions
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import BadBatch, Header, decode_batch
+from quorumlog.proto.kafka.stored_configs import has_endless_retention
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 from quorumlog.storage.format.aborted import AbortedRanges, is_aborted
 from quorumlog.storage.format.keyring import NO_KEYS, Keyring
@@ -235,4 +236,7 @@ def _config_of(topic: entry_pb2.TopicState) -> dict[str, Any]:
     config = {field.name: value for field, value in given if not field.name.startswith(("cleanup", "kafka_"))}
     if topic.settings.cleanup == entry_pb2.CLEANUP_COMPACT:
         config["cleanup"] = "compact"
+    elif not topic.settings.retention_ms and has_endless_retention(topic.settings.kafka_configs):
+        config.pop("retention_ms", None)
+        config["retention.ms"] = -1  # unlike no limit at all, this overrides log.retention_age
     return config

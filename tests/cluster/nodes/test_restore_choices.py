@@ -11,6 +11,7 @@ from quorumlog.backup.index import BackupFile
 from quorumlog.backup.target import DirectoryTarget
 from quorumlog.command.main import main
 from quorumlog.proto.entry_pb2 import StateSnapshot
+from quorumlog.proto.kafka.stored_configs import has_endless_retention
 from quorumlog.storage.format import new_archive_sum
 from quorumlog.testing.cluster import LocalCluster
 
@@ -108,6 +109,21 @@ def test_a_restore_of_expired_records_waits_for_a_choice(cli, backups, tmp_path,
     assert not (tmp_path / "new").exists()
     assert cli("restore", backups, "--to", tmp_path / "new", "--keep-all")[0] == 0
     assert cli("restore", backups, "--to", tmp_path / "expiring", "--allow-expiry")[0] == 0
+
+
+def test_a_topic_that_is_kept_forever_needs_no_choice_and_stays_so(running, cli, backups, tmp_path):
+    backup_id = back_up_another_log(
+        cli, backups, "kept", {"log.retention_age": "1h"}, config={"retention.ms": -1}
+    )
+    age(backups, 3_600_000 - 1)
+    assert cli("restore", backups, "--to", tmp_path / "new")[0] == 0
+    assert cli("restore", backups, "--topic", "kept", "--id", backup_id, "-s", running.servers)[0] == 0
+    assert cli("backup", "create", tmp_path / "again", "-s", running.servers)[0] == 0
+    target = DirectoryTarget(tmp_path / "again")
+    state = StateSnapshot.FromString(target.read(find_backup(target, "").state.name))
+    assert [has_endless_retention(x.settings.kafka_configs) for x in state.topics if x.name == "kept"] == [
+        True
+    ]
 
 
 def test_a_topic_that_fits_its_limit_only_compressed_waits_for_a_choice(running, cli, backups):
