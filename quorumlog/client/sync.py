@@ -529,6 +529,10 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         """Wait for the next record and return it. Raises ClientClosed once the consumer has reached `end`."""
         if not forking.same_process[0]:
             forking.notice_fork()
+        if (
+            self._handover.traversal is not None
+        ):  # the loop decides whether a part of that batch is redelivered
+            self._thread.call(self._consumer._hand_over, _AT_ONCE)
         for record in iter(self.__next__, None):
             return record
         raise ClientClosed("the consumer has reached its end offsets")
@@ -539,7 +543,8 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         The default timeout is 500 ms. With 0, the call returns only records that are already fetched.
         """
         count = count_of(max_records)
-        if not self._handover.records or self._consumer._closed or self._thread.is_inherited:
+        is_ready = self._handover.records and self._handover.traversal is None
+        if not is_ready or self._consumer._closed or self._thread.is_inherited:
             ahead = count * max(1, _AT_ONCE // count) if self._consumer._may_read_ahead else count
             wait_ms = WAIT_MS if timeout_ms is None else timeout_ms
             self._thread.call(self._consumer._hand_over, ahead, wait_ms, limit=_reads(self._consumer))
@@ -667,7 +672,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
 
 def _begin_loop(consumer: Consumer[Any, Any]) -> None:
     handover, twin = consumer._handover, consumer._consumer
-    if handover.is_looping and handover.is_watched and not twin._closed:
+    if (handover.is_looping or handover.traversal) and handover.is_watched and not twin._closed:
         consumer._thread.call(twin._begin_loop_in_thread)
     handover.is_looping = True
 

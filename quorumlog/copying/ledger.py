@@ -77,7 +77,11 @@ class Ledger:
         gap in the source.
         """
         key = f"{self.copy.topic_id}/{partition}" + (f"/{positions[0].source}" if kind == GAPS else "")
-        content = {"origin": self._origin, "positions": positions, "times": checkpoint.mark[1:]}
+        content: dict[str, object] = {
+            "origin": self._origin,
+            "positions": positions,
+            "times": checkpoint.mark[1:],
+        }
         if kind == POSITIONS:
             content |= {"began": checkpoint.began, "read_until": checkpoint.read_until}
         value = json.dumps(content, separators=(",", ":"))

@@ -128,4 +128,5 @@ async def test_a_consumer_of_many_partitions_commits_all_of_them_when_it_leaves(
     async with log.consumer("many", group="all", commit_interval_ms=600_000) as consumer:
         for _ in range(10):
             await consumer.getone()
+        assert await consumer.getmany(0) == []
     assert (await log.describe_group("all")).offsets == {("many", number): 1 for number in range(10)}

@@ -220,6 +220,16 @@ def test_the_rest_of_a_batch_whose_loop_was_left_is_redelivered(log, way):
     assert committed(log) == expected
 
 
+@pytest.mark.parametrize(
+    "read", [lambda own: own.getone(), lambda own: four(own)[0], lambda own: next(iter(own))]
+)
+def test_records_that_were_decoded_ahead_do_not_overtake_that_rest(log, read):
+    with log.consumer("in", group="g") as consumer:
+        consumer.getone()
+        assert any(each.offset == 2 for each in four(consumer))
+        assert read(consumer).offset == 2
+
+
 async def test_every_partition_of_a_batch_that_was_left_is_redelivered(alog):
     await alog.create_topic("wide", partitions=3)
     async with alog.transaction() as transaction:

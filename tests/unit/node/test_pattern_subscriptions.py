@@ -90,6 +90,7 @@ async def test_a_lost_permission_ends_only_that_topic(
         await assigned(consumer, ["a-1"])
         await shop.send("a-1")
         assert (await consumer.getone()).topic == "a-1"
+        assert await consumer.getmany(0) == []
     assert "topic b-1 is excluded from the subscription" in caplog.text
     async with shop.app.consumer(*topics, group="g") as restarted:
         await assigned(restarted, ["a-1"])

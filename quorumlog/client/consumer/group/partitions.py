@@ -237,12 +237,11 @@ class MemberPartitions:
         self, store: OffsetStore, claims: Mapping[TopicPartition, Claim]
     ) -> Mapping[TopicPartition, int]:
         """Claim partitions in the offset store, and return its offsets. Raises whatever the store does."""
-        stored: Mapping[TopicPartition, int]
         if inspect.iscoroutinefunction(store.claim):
             stored = await awaited_off_loop(store.claim(self.options.group, claims))
         else:
             stored = await in_thread(store.claim, self.options.group, claims)
-        return stored
+        return dict(stored)
 
     async def release(self, partitions: Iterable[TopicPartition]) -> None:
         """Wait for the records in flight, commit, and release the partitions."""
