@@ -101,7 +101,10 @@ from quorumlog.client.producer.deliveries import (
 )
 from quorumlog.client.producer.frame.write import Binary, Frame
 from quorumlog.client.producer.inbox import Inbox
-from quorumlog.client.producer.outgoing import ProducerRecord, checked_end
+from quorumlog.client.producer.outgoing import (
+    ProducerRecord,
+    checked_end,
+)
 from quorumlog.client.producer.partitioner import Partitioner
 from quorumlog.client.producer.producer import ABORT_FLUSH_S, AsyncProducer
 from quorumlog.client.queue.job import AsyncJob

@@ -30,6 +30,7 @@ from quorumlog.node.raft_group.proposals import proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import Caller
 from quorumlog.node.requests.refusal_table import drop_frames
+from quorumlog.node.service.appending.moved_keys import checked_partition_count
 from quorumlog.node.service.authorization import (
     is_restricted_in,
     require_changeable,
@@ -93,6 +94,7 @@ class AppendRequest:
     is_compressed: bool
     requires_keys: bool = False
     expected_end: int | None = None  # append only if this is the partition's next offset
+    partition_count: int = 0  # with `expected_end`: the partition was chosen for a key, out of this many
     key_hashes: tuple[int, ...] = ()
     key_id: int = 0  # of the encryption key that the hashes were made with
     needs_scan: bool = False  # of its records: for validity and the largest timestamp
@@ -141,7 +143,7 @@ class AppendRequest:
         is_compressed = header.codec != batch_pb2.CODEC_NONE
         append = cls.checked(topic, partition, header, body, limits, is_compressed=is_compressed)
         if batch.HasField("expected_end"):
-            append.expected_end = batch.expected_end
+            append.expected_end, append.partition_count = batch.expected_end, batch.partition_count
         if header.count > 2 and not batch.has_largest_timestamp:
             # The header of a delayed job holds its delay instead.
             append.needs_largest_timestamp = not topic.name.startswith(PREFIX)
@@ -306,7 +308,10 @@ class AppendRequest:
         operations = [self.operation(raft_group)]
         if expected_end is not None:
             end = entry_pb2.EndGuard(topic_id=topic_id, partition=self.partition, next_offset=expected_end)
-            operations.insert(0, entry_pb2.Operation(guard=entry_pb2.Guard(end=end)))
+            guard = entry_pb2.Guard(end=end)
+            if count := self.partition_count:
+                guard.partition_count = checked_partition_count(raft_group.machine, self.topic, count, 1)
+            operations.insert(0, entry_pb2.Operation(guard=guard))
         proposal = proposal_of(raft_group, operations, (self.body,), owner=owner)
         proposal.may_notify_late = bool(self.transactional_id)
         return proposal

@@ -12,7 +12,6 @@ from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.config.node_config import Limits
 from quorumlog.node.machine.group.settled import Settled
-from quorumlog.node.machine.guard.guards import keys_moved
 from quorumlog.node.machine.producer.producer import RECENT_BATCHES
 from quorumlog.node.machine.result import NO_OFFSET, Appended, Transacted
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
@@ -21,12 +20,12 @@ from quorumlog.node.requests.admission import Admission, Route
 from quorumlog.node.requests.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.appending.append_request import BATCH_US, AppendRequest
 from quorumlog.node.service.appending.first_results import stored_batches, stored_transaction
+from quorumlog.node.service.appending.moved_keys import checked_partition_count
 from quorumlog.node.service.authorization import hiding_names, require_topic
 from quorumlog.node.service.group.manager import group_of
 from quorumlog.node.service.group.queue.ack_batcher import AckTarget
 from quorumlog.node.service.group.requests import offsets_of
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.features import Feature
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import TRANSACTION_BATCHES_MAX, TRANSACTION_BYTES_MAX
 from quorumlog.proto.reason import Reason
@@ -160,11 +159,8 @@ class TransactService:
         for each, guard in zip(given, guards, strict=True):
             if each.partition_count and each.HasField("partition"):
                 topic = self._raft_group.reader.topic(each.topic)
-                count = len(topic.partitions)
-                if each.partition_count != count or (topic.has_grown and len(covered[each.topic]) < count):
-                    raise Refusal.of(keys_moved(topic))
-                if machine.has(Feature.MOVED_KEYS):  # partitions may be added before the entry is applied
-                    guard.partition_count = count
+                guarded = len(covered[each.topic])
+                guard.partition_count = checked_partition_count(machine, topic, each.partition_count, guarded)
 
     def _commit(self, commit: service_pb2.GroupCommit, call: Call) -> entry_pb2.Operation:
         group = group_of(self._raft_group.machine.groups.find(commit.group_id))

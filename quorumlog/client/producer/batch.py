@@ -101,7 +101,7 @@ class Batch:
         "done",
         "error",
         "expected_end",
-        "expected_topic_id",
+        "expected_layout",
         "first",
         "free_bytes",
         "heard",
@@ -142,7 +142,8 @@ class Batch:
         self.ambiguous = self.is_of_values = False
         self.sequence = 0
         self.expected_end: int | None = None  # the offset that its first record must get; None: any
-        self.expected_topic_id = 0  # if it is set, the batch fails instead of moving to a recreated topic
+        # A topic id, and a partition count or 0. If the topic has another, the batch fails instead of moving.
+        self.expected_layout: tuple[int, int] | None = None
         self.delay_ms = 0  # of a job that is to wait: see proto/delays.py
         self.count = 0
         self.size = 0  # bytes counted against the buffer

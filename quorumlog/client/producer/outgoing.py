@@ -32,6 +32,7 @@ class ExpectedEnd(NamedTuple):
 
     offset: int
     topic_id: int
+    partition_count: int = 0  # with `topic_id`: the partition was chosen for a key, out of this many
 
 
 @dataclass(frozen=True, slots=True)
