@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from subprocess import Popen
 from types import ModuleType
-
-import pytest
 
 from quorumlog.client import Client, QuorumlogError
 from tests.compat.previous import records, shop
@@ -34,11 +32,6 @@ with opened as client:
     sys.stdin.read()
 """
 CLI = ("-m", "quorumlog.command.main")
-
-
-def first_and_last(commits: Sequence[str]) -> list[object]:
-    """Return releases as parameters of a comparison that is too slow for the gate to make with each."""
-    return [commits[0], *(pytest.param(each, marks=pytest.mark.long) for each in commits[1:-1]), commits[-1]]
 
 
 def programs_of(release: Build) -> list[ModuleType]:

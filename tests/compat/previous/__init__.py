@@ -16,4 +16,5 @@ RELEASES = {
     "10ee33c7f762cc545738f18261ddbd3c142e4e49": 7,
 }
 
+LAST = list(RELEASES)[-1]
 COMMITS = [commit[:7] for commit in RELEASES]  # short, for the names of tests

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from quorumlog.node.machine import feature_level
-from tests.compat.previous import RELEASES
+from tests.compat.previous import LAST, RELEASES
 from tests.support.waiting import UNIT_S
 from tools.release.distribution import build_wheel
 from tools.release.source import TOP
@@ -74,7 +74,7 @@ class Build:
 CHECKOUT = Build(feature_level.NEWEST_LEVEL)
 
 
-def released_build(commit: str) -> Build:
+def released_build(commit: str = LAST) -> Build:
     """Return the release with this full or abbreviated hash. The first call builds it into CACHE.
 
     Without the commit in the git history the test is skipped, and also under a Python that lacks lz4.

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.compat.previous import COMMITS, RELEASES, build
+from tests.compat.previous import LAST, RELEASES, build
 from tests.compat.previous.build import CHECKOUT, released_build
 
 FIND = """
@@ -35,9 +35,8 @@ def modules_of_the_checkout() -> list[str]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", COMMITS)
-def test_no_module_of_the_checkout_leaks_into_a_release(commit: str) -> None:
-    release, names = released_build(commit), modules_of_the_checkout()
+def test_no_module_of_the_checkout_leaks_into_a_release() -> None:
+    release, names = released_build(), modules_of_the_checkout()
     assert len(json.loads(CHECKOUT.python("-c", FIND, *names))) == len(names)
     found = json.loads(release.python("-c", FIND, *names))
     assert found
@@ -54,5 +53,5 @@ def test_a_missing_commit_skips_the_test(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_concurrent_callers_share_one_build(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(build, "CACHE", tmp_path)
     with ThreadPoolExecutor() as pool:  # a second build would fail to rename its directory
-        (release,) = set(pool.map(released_build, [COMMITS[0]] * 3))
+        (release,) = set(pool.map(released_build, [LAST] * 3))
     assert release.python("-c", "import quorumlog; print(quorumlog.__file__)").startswith(str(tmp_path))

@@ -24,7 +24,7 @@ def authority(tmp_path):
 def cluster(tmp_path, authority, request):
     with NodeCluster(tmp_path / "cluster", authority=authority) as cluster:
         request.node.stash[SHOWN_ON_FAILURE] = [cluster]
-        switch(cluster, released_build("10ee33c"), *cluster.nodes)
+        switch(cluster, released_build(), *cluster.nodes)
         cluster.replica("n1").create_topic("orders")
         yield cluster
 

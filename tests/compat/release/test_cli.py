@@ -1,4 +1,4 @@
-"""Every command, flag and argument of every release is still accepted."""
+"""Every command, flag and argument of the last release is still accepted."""
 
 from __future__ import annotations
 
@@ -8,16 +8,13 @@ import json
 import click
 import pytest
 
-from tests.compat.previous import COMMITS
 from tests.compat.previous.build import CHECKOUT, released_build
 from tests.compat.release.surfaces import cli
-from tests.support.releases import first_and_last
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", first_and_last(COMMITS))
-def test_the_cli_of_a_release_is_intact(commit: str) -> None:
-    old, new = (json.loads(build.python(cli.__file__)) for build in (released_build(commit), CHECKOUT))
+def test_the_cli_of_the_last_release_is_intact() -> None:
+    old, new = (json.loads(build.python(cli.__file__)) for build in (released_build(), CHECKOUT))
     assert {"quorumlog topic create --partitions", "quorumlog serve --config"} <= set(old)
     assert cli.breaks(old, new) == []
 

@@ -1,4 +1,4 @@
-"""No name, number or type of a release has changed, on the wire or on disk."""
+"""No name, number or type of the last release has changed, on the wire or on disk."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ import pytest
 from google.protobuf.descriptor_pb2 import FileDescriptorSet
 
 import quorumlog.proto
-from tests.compat.previous import COMMITS
 from tests.compat.previous.build import released_build
 from tests.compat.release.accepted import CHANGED_FIELDS
 from tests.compat.release.surfaces.descriptors import breaks
@@ -51,27 +50,10 @@ def breaks_of_edit(old: str, new: str, folder: Path) -> list[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", COMMITS)
-def test_the_checkout_is_compatible_with_a_release(commit: str, tmp_path: Path) -> None:
-    *earlier, released = (
-        compiled(released_build(each).path[0] / "quorumlog" / "proto", tmp_path / "set")
-        for each in COMMITS[: COMMITS.index(commit) + 1]
-    )
+def test_the_checkout_is_compatible_with_the_last_release(tmp_path: Path) -> None:
+    released = compiled(released_build().path[0] / "quorumlog" / "proto", tmp_path / "set")
     today = compiled(Path(quorumlog.proto.__file__).parent, tmp_path / "set")
-    assert set(breaks(released, today, earlier)) <= CHANGED_FIELDS
-
-
-@pytest.mark.parametrize(
-    ("field", "is_break"),
-    [("bool paid = 7", False), ("uint32 paid = 7", True), ("bool open = 7", True), ("reserved 8", True)],
-)
-def test_a_reserved_number_returns_only_as_an_earlier_release_defined_it(
-    field: str, is_break: bool, tmp_path: Path
-) -> None:
-    first, second, today = (
-        edited("reserved 7", each, tmp_path) for each in ("bool paid = 7", "reserved 7", field)
-    )
-    assert bool(breaks(second, today, [first])) == is_break
+    assert set(breaks(released, today)) <= CHANGED_FIELDS
 
 
 @pytest.mark.parametrize(

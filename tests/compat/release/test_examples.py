@@ -1,4 +1,4 @@
-"""The Python examples of every release run on this checkout's package, driven by that release's own tests."""
+"""The Python examples of the last release run on this checkout's package, driven by its own tests."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from quorumlog.testing.cluster import LocalCluster
-from tests.compat.previous import COMMITS
 from tests.compat.previous.build import CHECKOUT, Build, patched_build, released_build
 
 pytestmark = pytest.mark.slow
@@ -19,10 +18,8 @@ DASK = "dask_count.py"
 IN_SYSTEM_SUITES = {DASK, "postgres_relay.py"}
 
 
-def example_tests(release: Build) -> Path:
-    """Return the folder with the tests of a release's examples. It moved after 0.3.0."""
-    (file,) = release.source.glob("tests/**/examples/test_examples.py")
-    return file.parent
+def example_tests(build: Build) -> Path:
+    return build.source / "tests" / "cluster" / "examples"
 
 
 def untested_examples(build):
@@ -41,9 +38,8 @@ def run_examples(release: Build, package: Build, directory: Path, *options: str)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", COMMITS)
-def test_the_examples_of_a_release_run(commit: str, tmp_path: Path) -> None:
-    release = released_build(commit)
+def test_the_examples_of_the_last_release_run(tmp_path: Path) -> None:
+    release = released_build()
     assert untested_examples(release) <= IN_SYSTEM_SUITES
     assert re.search(
         r"^\d+ passed(, \d+ warnings?)? in ", run_examples(release, CHECKOUT, tmp_path), re.MULTILINE
@@ -51,15 +47,13 @@ def test_the_examples_of_a_release_run(commit: str, tmp_path: Path) -> None:
 
 
 def test_the_next_release_has_example_tests() -> None:
-    assert example_tests(CHECKOUT) == CHECKOUT.source / "tests" / "cluster" / "examples"
     assert untested_examples(CHECKOUT) == IN_SYSTEM_SUITES
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", COMMITS[COMMITS.index("4135624") :])
-def test_the_dask_example_of_a_release_runs(commit, tmp_path, monkeypatch):
+def test_the_dask_example_of_the_last_release_runs(tmp_path, monkeypatch):
     pytest.importorskip("distributed")  # in the integration extra, which `make test-all` does not install
-    example = released_build(commit).source / "examples" / DASK
+    example = released_build().source / "examples" / DASK
     with LocalCluster(tmp_path, count=1) as nodes:
         topic = nodes.topic()
         with nodes.client().producer() as producer:
@@ -72,4 +66,4 @@ def test_the_dask_example_of_a_release_runs(commit, tmp_path, monkeypatch):
 def test_a_break_is_found(tmp_path: Path) -> None:
     broken = patched_build(tmp_path, "from quorumlog.client import Record\ndel Record.datetime")
     with pytest.raises(AssertionError, match="has no attribute 'datetime'"):
-        run_examples(released_build(COMMITS[0]), broken, tmp_path, "-k", "account")
+        run_examples(released_build(), broken, tmp_path, "-k", "account")

@@ -7,7 +7,6 @@ import json
 import pytest
 
 from quorumlog.proto.features import Feature
-from tests.compat.previous import COMMITS
 from tests.compat.previous.build import released_build
 
 pytestmark = pytest.mark.slow
@@ -20,6 +19,6 @@ print(json.dumps({each.name: each.level for each in Feature}))
 
 
 def test_the_released_levels_keep_their_features() -> None:
-    release = released_build(COMMITS[-1])
+    release = released_build()
     frozen = {each.name: each.level for each in Feature if each.is_in(release.level)}
     assert frozen == json.loads(release.python("-c", LEVELS))

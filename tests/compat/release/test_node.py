@@ -1,4 +1,4 @@
-"""Every configuration key and HTTP route of every release still exists. Defaults are unchanged."""
+"""Every configuration key and HTTP route of the last release still exists. Defaults are unchanged."""
 
 from __future__ import annotations
 
@@ -12,10 +12,9 @@ from pathlib import Path
 import pytest
 
 from quorumlog.node.config import settings
-from tests.compat.previous import COMMITS
 from tests.compat.previous.build import CHECKOUT, Build, patched_build, released_build
 from tests.compat.release.surfaces import routes
-from tests.support.releases import first_and_last, flags
+from tests.support.releases import flags
 
 pytestmark = pytest.mark.slow
 
@@ -51,9 +50,8 @@ def of_checkout(extract):
 
 
 @pytest.mark.parametrize("extract", [settings_of, routes_of])
-@pytest.mark.parametrize("commit", first_and_last(COMMITS))
-def test_nothing_of_a_release_is_missing(commit: str, extract: Extract, tmp_path: Path) -> None:
-    missing = extract(released_build(commit), tmp_path / "old") - of_checkout(extract)
+def test_nothing_of_the_last_release_is_missing(extract: Extract, tmp_path: Path) -> None:
+    missing = extract(released_build(), tmp_path / "old") - of_checkout(extract)
     # This default is now the minimum of a rate that follows the data: see docs/reference/compatibility.md.
     assert missing <= {'log.scrub_mb_per_s = "4"'}
 

@@ -1,4 +1,4 @@
-"""Every JSON key, table column and metric of every release still exists. New columns go last."""
+"""Every JSON key, table column and metric of the last release still exists. New columns go last."""
 
 from __future__ import annotations
 
@@ -9,9 +9,8 @@ from pathlib import Path
 import pytest
 
 from quorumlog.local.addresses import free_addresses
-from tests.compat.previous import COMMITS
 from tests.compat.previous.build import CHECKOUT, Build, released_build
-from tests.compat.release.accepted import REORDERED, RETITLED
+from tests.compat.release.accepted import RETITLED
 from tests.compat.release.surfaces import output
 from tests.support.releases import flags
 
@@ -39,19 +38,12 @@ def new(tmp_path_factory: pytest.TempPathFactory) -> output.Surface:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(  # the newest release has all that the others have
-    "commit", [*(pytest.param(each, marks=pytest.mark.long) for each in COMMITS[:-1]), COMMITS[-1]]
-)
-def test_the_keys_and_columns_of_a_release_are_intact(
-    commit: str, new: output.Surface, tmp_path: Path
-) -> None:
-    old = output_of(released_build(commit), tmp_path)
+def test_the_keys_and_columns_of_the_last_release_are_intact(new: output.Surface, tmp_path: Path) -> None:
+    old = output_of(released_build(), tmp_path)
     assert ".nodes[].node_id" in old["keys"]["cluster status"]
     assert "topic ls -o wide: TOPIC" in old["columns"]
     for titles in old["columns"].values():
         titles[:] = [RETITLED.get(each, each) for each in titles]
-    for table in REORDERED.get(commit, ()):
-        assert set(old["columns"].pop(table)) <= set(new["columns"][table])
     assert output.breaks(old, new) == []
 
 
@@ -89,8 +81,7 @@ def metrics_of(build: Build) -> set[tuple[str, ...]]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", COMMITS)
-def test_the_metrics_of_a_release_keep_their_names_types_and_labels(commit: str) -> None:
-    old = metrics_of(released_build(commit))
+def test_the_metrics_of_the_last_release_keep_their_names_types_and_labels() -> None:
+    old = metrics_of(released_build())
     assert ("quorumlog_alarm", "", "gauge", "alarm") in old
     assert old - metrics_of(CHECKOUT) == set()

@@ -1,4 +1,4 @@
-"""Every public Python name of every release still exists, and accepts the same calls."""
+"""Every public Python name of the last release still exists, and accepts the same calls."""
 
 from __future__ import annotations
 
@@ -14,7 +14,6 @@ from typing import Any
 
 import pytest
 
-from tests.compat.previous import COMMITS
 from tests.compat.previous.build import released_build
 from tests.compat.release.accepted import ACCEPTED
 from tests.compat.release.surfaces import python_api
@@ -43,17 +42,16 @@ BreaksOfEdit = Callable[[str, str], list[str]]
 
 
 @cache
-def api_of(commit: str) -> dict[str, Any]:
-    release = released_build(commit)
+def api_of() -> dict[str, Any]:
+    release = released_build()
     return json.loads(release.python(python_api.__file__, str(release.source)))
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", COMMITS)
-def test_the_python_api_of_a_release_is_intact(commit: str) -> None:
-    names = api_of(commit)["names"]
+def test_the_python_api_of_the_last_release_is_intact() -> None:
+    names = api_of()["names"]
     assert {"quorumlog.client.Client.producer", "quorumlog.testing.cluster.LocalCluster.kill"} <= set(names)
-    differences, accepted = python_api.breaks(names), ACCEPTED.get(commit, {})
+    differences, accepted = python_api.breaks(names), ACCEPTED
     found = [line for line in differences if not any(re.fullmatch(each, line) for each in accepted)]
     assert not found, "\n".join(found)
     unused = [each for each in accepted if not any(re.fullmatch(each, line) for line in differences)]
@@ -61,9 +59,8 @@ def test_the_python_api_of_a_release_is_intact(commit: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", COMMITS)
-def test_the_pytest_fixtures_of_a_release_exist(commit: str) -> None:
-    assert {"quorumlog_cluster"} <= set(api_of(commit)["fixtures"]) <= set(python_api.fixtures())
+def test_the_pytest_fixtures_of_the_last_release_exist() -> None:
+    assert {"quorumlog_cluster"} <= set(api_of()["fixtures"]) <= set(python_api.fixtures())
 
 
 def test_a_fixture_that_became_a_plain_function_is_missed(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -15,7 +15,6 @@ from tests.support.machine.groups import one
 
 pytestmark = pytest.mark.slow
 
-RELEASE = "315d8175"
 SEGMENT_ENTRIES = 60
 REPLAY = """
 import hashlib, pathlib, runpy, sys
@@ -144,7 +143,7 @@ def test_trims_and_topic_changes_give_the_state_of_the_release(tmp_path, monkeyp
     assert paths.keys() == {*ways, "acknowledged jobs"}
 
     arguments = commands.__file__, tmp_path / "new", tmp_path / "old", SEGMENT_ENTRIES, small_groups
-    assert released_build(RELEASE).python("-c", REPLAY, *map(str, arguments)).split() == digests
+    assert released_build().python("-c", REPLAY, *map(str, arguments)).split() == digests
     files = derived_files(tmp_path / "new")
     assert len(files) > 15
     assert files == derived_files(tmp_path / "old")

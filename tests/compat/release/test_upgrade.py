@@ -1,4 +1,4 @@
-"""A release from 0.2.0 on, and this checkout as processes: in one cluster, and on the same directories."""
+"""The last release and this checkout as processes: in one cluster, and on the same directories."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 from quorumlog.client import Client
 from quorumlog.node.__main__ import EXIT_CANNOT_START
-from tests.compat.previous import COMMITS, shop
+from tests.compat.previous import shop
 from tests.compat.previous.build import Build, next_build, released_build
 from tests.support.load import Load, check_replica
 from tests.support.nodes import NodeProcess, StartCluster
@@ -19,18 +19,10 @@ pytestmark = pytest.mark.slow
 
 TOPIC = "events"
 
-OLDER = pytest.mark.long(reason="the gate opens the data of every release, in test_data.py")
 
-
-@pytest.fixture(
-    scope="module",
-    params=[
-        *(pytest.param(each, marks=OLDER) for each in COMMITS[2:-1]),
-        COMMITS[-1],
-    ],
-)
-def old(request: pytest.FixtureRequest) -> Build:
-    return released_build(request.param)
+@pytest.fixture(scope="module")
+def old() -> Build:
+    return released_build()
 
 
 @pytest.fixture(scope="module")

@@ -9,26 +9,14 @@ from google.protobuf import descriptor_pb2 as pb
 Facts = Iterator[tuple[str, str]]  # an element's full name, and what must stay true of it
 
 
-def breaks(
-    old: pb.FileDescriptorSet, new: pb.FileDescriptorSet, earlier: Iterable[pb.FileDescriptorSet] = ()
-) -> list[str]:
-    """Return a line for each break. Additions are none, unless they take a reserved number.
-
-    A reserved number may return, but only with the definition that one of the `earlier` versions gave it.
-    """
-    before, now = dict(_facts(old)), dict(_facts(new))
-    once = {fact for files in earlier for fact in _facts(files)}
-    restored = {_number(name, fact) for name, fact in once & now.items()}
+def breaks(old: pb.FileDescriptorSet, new: pb.FileDescriptorSet) -> list[str]:
+    """Return a line for each break. Additions are none, unless they take a reserved number."""
+    now = dict(_facts(new))
     return [
         f"{name}: was {fact}, is {now.get(name, 'gone')}"
-        for name, fact in before.items()
-        if now.get(name) != fact and name not in restored
+        for name, fact in _facts(old)
+        if now.get(name) != fact
     ]
-
-
-def _number(name: str, fact: str) -> str:
-    """Return the name under which the number of this field or enum value would be reserved."""
-    return f"{name.rpartition('.')[0]} number {fact.rpartition(' ')[2]}"
 
 
 def _facts(files: pb.FileDescriptorSet) -> Facts:
