@@ -168,7 +168,11 @@ class Copier:
         if name == topic.name and cluster_id == await _cluster_id(self._target, "target"):
             hint = "choose the target cluster with --servers or --profile, or another topic with --as"
             raise CopyRefused("the source and the target are the same topic", hint=hint)
-        await self._target.ensure_topic(name, count, config={key: getattr(topic, key) for key in _SETTINGS})
+        config = {key: getattr(topic, key) for key in _SETTINGS}
+        if topic.endless_retention and topic.cleanup == "delete":  # or the target's log.retention_age applies
+            del config["retention_ms"]
+            config["retention.ms"] = -1
+        await self._target.ensure_topic(name, count, config=config)
         # Read the end offsets before the positions, so that another copier's step in between does not look
         # like foreign records.
         copy = await self._target.describe_topic(name, consistency="linearizable")

@@ -11,6 +11,7 @@ from quorumlog.client.admin.topic_limits import Cleanup
 from quorumlog.client.base.causes import cause_of
 from quorumlog.client.producer.core import POLICY_NAMES
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.kafka.stored_configs import has_endless_retention
 
 SyncPolicy: TypeAlias = Literal["always", "interval", "os"]
 
@@ -72,6 +73,7 @@ class Topic:
     local_retention_ms: int = 0  #: Older records move to the object store.
     local_retention_bytes: int = 0  #: Records before this many bytes move to the object store.
     tiered: Tiered | None = None  #: None unless the topic is tiered, or still has remote records.
+    endless_retention: bool = False  #: It has `retention.ms=-1`, which overrides `log.retention_age`.
 
     @property
     def created(self) -> dt.datetime:
@@ -296,6 +298,7 @@ def topic_description(message: service_pb2.TopicDescription) -> Topic:
         limits.local_retention_ms,
         limits.local_retention_bytes,
         _tiered(message.tiered) if message.HasField("tiered") else None,
+        not limits.retention_ms and has_endless_retention(limits.kafka_configs),
     )
 
 

@@ -88,7 +88,7 @@ async def cluster_loss(client: AsyncClient, key: str, value: str) -> str:
         return ""
     total = sum(each.records for each in topics)
     if is_age:
-        aging = [each for each in topics if not each.retention_ms]
+        aging = [each for each in topics if not (each.retention_ms or each.endless_retention)]
         count = sum([sum((await _expired(client, each, limit)).values()) for each in aging])
     else:
         nodes = (await client.status()).nodes

@@ -97,6 +97,13 @@ async def test_a_topic_keeps_the_settings_of_a_later_compaction(source: Log, tar
     assert (await target.describe_topic("t")).min_compaction_lag_ms == 30 * 86_400_000
 
 
+async def test_a_topic_that_is_kept_forever_stays_so(source: Log, target: Log) -> None:
+    assert not (await source.describe_topic("t")).endless_retention
+    await source.alter_topic("t", config={"retention.ms": -1})
+    await copy(source, target)
+    assert (await target.describe_topic("t")).endless_retention
+
+
 async def test_a_compacted_topic_keeps_its_settings(source: Log, target: Log) -> None:
     topic = await source.alter_topic("t", cleanup="compact", min_compaction_lag="1h", delete_retention="2h")
     await source.alter_topic("t", key_guards=True)
