@@ -268,8 +268,8 @@ _TABLE = (
         "log.retention_age",
         parse_duration,
         None,
-        "retain records at least this long (default: forever)",
-        details="The minimum is 1s.",
+        "delete records above this age, in topics without their own retention (default: no limit)",
+        details="It spares compacted topics, and jobs that wait in a queue. The minimum is 1s.",
     ),
     Setting(
         "log.reclaim_within",

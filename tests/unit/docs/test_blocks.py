@@ -32,6 +32,8 @@ NOT_RUN: Mapping[str, int] = {
     "docs/reference/operations.md": 4,
     "docs/reference/performance.md": 1,
     "docs/operate/secure.md": 1,
+    "docs/reference/security.md": 2,  # grants need TLS
+    "docs/use/kafka.md": 1,
 }
 
 
