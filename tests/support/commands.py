@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.result import CommandResult
 from quorumlog.proto import batch_pb2, entry_pb2
@@ -101,7 +102,9 @@ class MachineOnLog:
         for index in range(base, self.log.last_index + 1):
             self._apply(self.log.read(index))
 
-    def entry(self, *commands: Operations, time_ms: int = 1_000, level: int = 2) -> Sequence[CommandResult]:
+    def entry(
+        self, *commands: Operations, time_ms: int = 1_000, level: int = NEWEST_LEVEL
+    ) -> Sequence[CommandResult]:
         """Append and apply an entry of these commands."""
         fragments = [command_fragment(entry_pb2.Command(operations=each)) for each, _ in commands]
         bodies = [body for _, bodies in commands for body in bodies]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorumlog.node.machine.archive.archives import MAX_FILES
-from quorumlog.node.machine.feature_level import FeatureLevel
+from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.result import Refused, TopicArchived
 from quorumlog.proto import entry_pb2
@@ -145,6 +145,7 @@ def test_a_move_keeps_the_undo_and_the_age_of_tombstones(node):
     assert (archived(node).files, archived(node).next_base) == ((20,), 9)
 
 
+@pytest.mark.parametrize("level", [2])
 def test_entries_of_level_2_end_an_undo_as_they_always_did(node):
     node.one(compacted())
     node.one(archive(0, 5, 7, newest_only=True))
@@ -161,9 +162,8 @@ def test_tombstones_that_were_too_young_do_not_stand_alone(node):
     assert archived(node).alone_before == 6
 
 
-@pytest.mark.parametrize(("level", "since_ms"), [(2, 1_000), (3, 5_000)])
-def test_a_change_of_settings_restarts_the_time_of_an_undo(node, level, since_ms):
-    node.machine.parts[FeatureLevel].level = level
+@pytest.mark.parametrize(("level", "since_ms"), [(2, 1_000), (NEWEST_LEVEL, 5_000)])
+def test_a_change_of_settings_restarts_the_time_of_an_undo(node, since_ms):
     node.one(compacted())
     node.one(archive(0, 5, 7, newest_only=True))
     change = entry_pb2.ConfigureTopic(topic_id=TOPIC, settings=entry_pb2.TopicSettings(delete_retention_ms=1))

@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.node.machine.group import groups
 from quorumlog.node.machine.group.groups import Totals
 from quorumlog.node.machine.producer import producers
@@ -13,11 +14,6 @@ from quorumlog.proto.reason import Reason
 from tests.support.commands import append, create, delete, expiry_before, machine_on_log, open_producer
 from tests.support.machine.groups import Side, one
 from tests.support.work import counting
-
-
-@pytest.fixture
-def level():
-    return 4
 
 
 @pytest.fixture
@@ -127,7 +123,6 @@ def idle_groups(node, topic_id, count):
     return [node.machine.groups.find(each.group_id) for (each,) in created]
 
 
-@pytest.mark.parametrize("level", [7])
 async def test_a_trim_makes_no_call_for_each_offset_or_for_groups_of_other_topics(node, monkeypatch):
     monkeypatch.setattr(groups.Groups, "_check", lambda _: None)
     (wide,) = node.one(create("wide", 1_000))
@@ -145,7 +140,6 @@ async def test_a_trim_makes_no_call_for_each_offset_or_for_groups_of_other_topic
     assert [each.history[-1][0] for each in readers] == [32] * 5, "a trim's events are one item"
 
 
-@pytest.mark.parametrize("level", [7])
 def test_a_trim_wakes_the_coordinator_only_for_the_groups_that_it_stops(node):
     skipping, stopping = idle_groups(node, 1, 2)
     settings = pb.GroupSettings(on_gap=pb.GAP_STOP)
@@ -180,7 +174,7 @@ def random_command(rng, machine):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("level", [3, 4])
+@pytest.mark.parametrize("level", [3, NEWEST_LEVEL])
 @pytest.mark.parametrize("seed", range(3))
 def test_the_state_does_not_depend_on_encoding_lookups_or_restores(tmp_path, monkeypatch, seed, level):
     monkeypatch.setattr(groups, "LEVEL_3_GROUPS", 4)

@@ -12,10 +12,10 @@ from tests.support.commands import create, machine_on_log
 def test_steps_shift_earlier_times_are_merged_and_survive_a_snapshot(tmp_path, monkeypatch):
     monkeypatch.setattr(clock_changes, "MAX_STEPS", 2)
     with machine_on_log(tmp_path) as node:
-        node.entry(create("orders"), level=4)
+        node.entry(create("orders"))
         for time_ms in (10_000, 20_000, 30_000):
             header = EntryHeader(step_ms=5_000, commands=[{}]).SerializeToString()
-            parts, log = entry_parts(time_ms, 4, [header], []), node.log
+            parts, log = entry_parts(time_ms, node.machine.feature_level, [header], []), node.log
             node.take(Frame.build(log.last_index + 1, 1, KIND_COMMANDS, parts, 0, log.last_chain))
         restored = LogMachine(node.log.offset_indexes)
         restored.restore(node.machine.applied_index + 1, node.machine.snapshot())

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from quorumlog.node.machine.current_key import MAX_KEYS
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.features import Feature
@@ -24,7 +26,7 @@ def encrypted(key_id: int) -> Operations:
 
 def count_after(node: MachineOnLog, *commands: Operations) -> int:
     for command in commands:
-        node.entry(command, level=node.machine.feature_level or Feature.KEY_COUNTS.level)
+        node.one(command)
     return node.machine.current_key.encryptions
 
 
@@ -44,6 +46,7 @@ def test_each_key_keeps_its_count_over_rotations_deletions_and_restarts(tmp_path
         assert [count_after(node, use(key_id)) for key_id in (7, 8)] == [6, 1]
 
 
+@pytest.mark.parametrize("level", [2])
 def test_an_older_log_has_an_estimate_and_the_state_of_older_builds(node: MachineOnLog) -> None:
     assert count_after(node, use(7), encrypted(7)) == 15
     assert key_counts(node) == []
@@ -52,6 +55,5 @@ def test_an_older_log_has_an_estimate_and_the_state_of_older_builds(node: Machin
 
 
 def test_the_key_that_was_chosen_longest_ago_is_forgotten(node: MachineOnLog) -> None:
-    count_after(node, rise(Feature.KEY_COUNTS.level))
-    node.entry(*map(use, [*range(1, MAX_KEYS + 1), 1, MAX_KEYS + 1]), level=Feature.KEY_COUNTS.level)
+    node.entry(*map(use, [*range(1, MAX_KEYS + 1), 1, MAX_KEYS + 1]))
     assert key_counts(node) == [*range(3, MAX_KEYS + 1), 1, MAX_KEYS + 1]

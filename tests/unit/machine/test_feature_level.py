@@ -131,7 +131,7 @@ def test_from_level_8_a_topic_remembers_that_its_keys_have_moved(
 
 
 def test_a_guard_fails_if_partitions_were_added_after_the_leader_checked_it(node: MachineOnLog) -> None:
-    node.entry(create("orders", 1), level=8)
+    node.entry(create("orders", 1))
     guard = expect_end(1, 0)
     guard[0][0].guard.partition_count = 1
     node.one(grow(2))

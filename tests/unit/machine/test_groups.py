@@ -367,7 +367,6 @@ def test_long_metadata_of_one_commit_is_stored_while_it_fits(
 def test_a_kafka_generation_beyond_the_limit_of_partitions_has_no_owners(
     side: Side, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    side.result(one(set_feature_level={"level": 4}))
     monkeypatch.setattr(groups_module, "MAX_PARTITIONS", 2)
     owners = [{"topic_id": 1, "partitions": [0], "members": [0]}]
     side.result(one(sync_group={"group_id": side.group_id, "members": [{"kafka_id": "a"}], "owners": owners}))

@@ -17,7 +17,7 @@ TOPIC = 1
 @pytest.fixture
 def node(tmp_path):
     with machine_on_log(tmp_path / "log", segment_entries=4) as made:
-        made.entry(create("orders", 2), level=3)
+        made.entry(create("orders", 2))
         made.one(open_producer(kafka=True))
         yield made
         state = made.machine.snapshot()
@@ -64,7 +64,7 @@ def test_neither_kind_writes_under_the_id_of_the_other(node):
 
 def test_a_forgotten_producer_begins_anywhere_and_its_sequence_wraps(monkeypatch, node):
     monkeypatch.setattr(producers, "MAX_PRODUCERS", 1)
-    node.one(open_producer(kafka=True))
+    node.one(open_producer(kafka=True), time_ms=2 * producers.RECENT_MS)
     assert [produce(node, 2**31 - 2, 3), produce(node, 1), produce(node, 2**31 - 2, 3)] == [0, 3, 0]
     assert produce(node, 3) is Reason.OUT_OF_SEQUENCE
 

@@ -5,6 +5,7 @@ from collections import Counter
 
 import pytest
 
+from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.node.machine.group import groups, offsets
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.producer import kafka_transactions as transactions
@@ -28,7 +29,7 @@ OK = "ok"
 class Cluster:
     """Applies one command per entry. An outcome is OK, the name of a full table, or another Reason."""
 
-    def __init__(self, node, level=4):
+    def __init__(self, node, level=NEWEST_LEVEL):
         self.node, self.machine, self.time_ms = node, node.machine, 1_000
         node.entry(create("orders", 4), level=level)
 
@@ -38,7 +39,7 @@ class Cluster:
 
     def rewind(self, time_ms):
         header, self.time_ms = pb.EntryHeader(rewinds=True, commands=[{}]), time_ms
-        parts, log = entry_parts(time_ms, 3, [header.SerializeToString()], []), self.node.log
+        parts, log = entry_parts(time_ms, NEWEST_LEVEL, [header.SerializeToString()], []), self.node.log
         self.node.take(
             Frame.build(log.last_index + 1, 1, KIND_COMMANDS, parts, STARTS_SEGMENT, log.last_chain)
         )

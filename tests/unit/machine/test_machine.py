@@ -115,6 +115,7 @@ def test_a_command_appends_to_several_partitions_or_to_none(node: MachineOnLog) 
     assert node.read(1, 0, 0) == []
     after = entry_pb2.StateSnapshot.FromString(node.machine.snapshot())
     after.raft_index -= 1
+    after.topics[0].written_at = 0  # a refused batch is in the log, too
     assert after == entry_pb2.StateSnapshot.FromString(before)
     done = node.one(together(append(1, [b"a"]), sequenced, append(1, [b"b"], partition=1)))
     assert done == (Appended(0, 1_000, 4), Appended(1, 1_000, 4), Appended(0, 1_000, 4))

@@ -4,7 +4,6 @@ import pytest
 
 from quorumlog.node.machine.producer.ids import RESTORE_IDS, fence_producers
 from quorumlog.proto import entry_pb2
-from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 from tests.support.commands import append, create, machine_on_log, open_producer, transaction
 from tests.support.machine.operations import TOPIC, rise
@@ -12,7 +11,6 @@ from tests.support.machine.operations import TOPIC, rise
 
 def restore(node):
     state = entry_pb2.StateSnapshot.FromString(node.machine.snapshot())
-    state.feature_level = Feature.PRODUCER_RANGES.level
     state.membership = b""
     state.birth_id = b"a backup"
     fence_producers(state)

@@ -5,11 +5,12 @@ from __future__ import annotations
 import pytest
 
 from quorumlog.node.machine.archive import redactions
-from quorumlog.node.machine.feature_level import FeatureLevel
+from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.result import RecordsRedacted, Refused
 from quorumlog.proto import entry_pb2
 from tests.support.commands import MachineOnLog, Operations, append, create, delete
+from tests.support.machine.operations import rise
 
 TOPIC = 1
 
@@ -61,9 +62,9 @@ def test_they_are_done_when_the_log_begins_behind_them(node: MachineOnLog) -> No
     assert node.machine.redactions.hidden(TOPIC, 0) == ()
 
 
+@pytest.mark.parametrize("level", [3])
 def test_a_deleted_topic_is_noted_until_the_log_begins_behind_it(node: MachineOnLog) -> None:
     found = node.machine.redactions
-    node.machine.parts[FeatureLevel].level = 3
     node.one(redact(0, 1))
     node.one(delete(TOPIC))
     assert found.count == 1, "its bytes are not erased yet"
@@ -82,9 +83,10 @@ def test_a_deleted_topic_is_noted_until_the_log_begins_behind_it(node: MachineOn
 
 
 @pytest.mark.parametrize("partition", [0, 7], ids=["stored", "refused"])
+@pytest.mark.parametrize("level", [3])
 def test_a_deletion_purges_up_to_the_last_batch(node: MachineOnLog, partition: int) -> None:
     machine = node.machine
-    machine.parts[FeatureLevel].level = 4
+    node.one(rise(NEWEST_LEVEL))
     empty, dropped, written = (node.one(create(name, 1))[0].topic_id for name in "abc")
     node.one(append(dropped))
     node.one(append(written, partition=partition))
@@ -113,7 +115,6 @@ def rewrite():
 @pytest.mark.parametrize("rewrites_first", [True, False])
 def test_the_oldest_round_is_done_while_more_arrive(node, rewrites_first):
     found = node.machine.redactions
-    node.machine.parts[FeatureLevel].level = 3
     node.one(rewrite() if rewrites_first else redact(0, 1))
     first = node.machine.applied_index
     node.one(redact(0, 1) if rewrites_first else rewrite())
@@ -129,8 +130,8 @@ def test_the_oldest_round_is_done_while_more_arrive(node, rewrites_first):
     assert found.topics[TOPIC].changes_key != rewrites_first
 
 
+@pytest.mark.parametrize("level", [2])
 def test_a_log_of_level_2_keeps_the_state_of_that_level(node):
-    node.machine.parts[FeatureLevel].level = 2
     node.one(redact(0, 1))
     node.one(redact(0, 2))
     assert node.machine.redactions.topics[TOPIC].earlier is None

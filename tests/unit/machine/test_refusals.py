@@ -60,7 +60,7 @@ def node(tmp_path):
             open_producer(name="relay"),
             append(TOPIC, [b"x"] * 3, producer=(1, 0, 0)),
         ):
-            (result,) = made.entry(command, level=4)
+            (result,) = made.entry(command)
             assert not isinstance(result, Refused), result
         yield made
 
@@ -186,7 +186,7 @@ def test_a_name_with_a_mark_is_never_evicted_so_a_retry_cannot_help(node, monkey
 
 def test_the_log_start_does_not_move_by_a_plan_for_other_archive_files(tmp_path):
     with machine_on_log(tmp_path, segment_entries=2) as node:
-        node.entry(create("orders"), level=4)
+        node.entry(create("orders"))
         for _ in range(3):
             node.one(append(TOPIC))
         move = {"raft_index": 3, "archived_at": node.machine.archives.changed_at}

@@ -8,11 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.node.machine.snapshot import LOG_PER_SNAPSHOT, SEGMENTS_MAX, SnapshotCapture, SnapshotInterval
 from quorumlog.proto import entry_pb2
 from quorumlog.storage.errors import SnapshotLost
 from quorumlog.storage.log import Log
-from tests.support.commands import IDENTITY, create, delete, machine_on_log
+from tests.support.commands import IDENTITY, append, create, delete, machine_on_log
 
 
 def capture_of(size: int) -> SnapshotCapture:
@@ -116,12 +117,14 @@ def test_a_log_that_lost_its_states_misses_only_those_that_it_had(tmp_path: Path
     log.close()
 
 
-def test_a_state_follows_the_deletion_of_a_topic(tmp_path: Path) -> None:
+@pytest.mark.parametrize("level", [3, NEWEST_LEVEL])
+def test_a_state_follows_the_deletion_of_a_topic(tmp_path: Path, level: int) -> None:
     """The log can only begin with a state: without one, a quiet log would keep the topic's bytes for ever."""
     with machine_on_log(tmp_path / "log", segment_entries=4) as node:
         for number in range(90):
-            node.one(create(f"topic-{number}"))
+            node.entry(create(f"topic-{number}"), level=level)
         for topic in list(node.machine.topics)[:2]:
+            node.one(append(topic.topic_id))
             node.one(delete(topic.topic_id))
             deleted_at = node.log.last_index
             while node.log.bases[-1] <= deleted_at:

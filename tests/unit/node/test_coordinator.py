@@ -328,21 +328,22 @@ def test_the_lease_clock_does_not_jump() -> None:
 
 
 @pytest.mark.parametrize(
-    ("changes", "days"),
+    ("changes", "minutes"),
     [
-        ({}, 1),
-        ({"stored_topics": {1: Ownership(1)}}, 30),
-        ({"stored_topics": {1: Ownership(1)}, "settings": pb.GroupSettings(expires_after_ms=DAY_MS * 7)}, 7),
+        ({}, 10),
+        ({"settings": pb.GroupSettings(on_gap=pb.GAP_STOP)}, 1_440),
+        ({"stored_topics": {1: Ownership(1)}, "settings": pb.GroupSettings(on_gap=pb.GAP_STOP)}, 30 * 1_440),
+        ({"stored_topics": {1: Ownership(1)}, "settings": pb.GroupSettings(expires_after_ms=DAY_MS)}, 1_440),
         ({"settings": pb.GroupSettings(expires_after_ms=0)}, None),
     ],
 )
-def test_a_group_that_no_one_uses_expires(side: Side, changes: dict[str, Any], days: int | None) -> None:
+def test_a_group_that_no_one_uses_expires(side: Side, changes: dict[str, Any], minutes: int | None) -> None:
     fields: dict[str, Any] = {"settings": pb.GroupSettings(), **changes}
     settings = fields.pop("settings")
     group = Group(7, "billing", pb.GROUP_ORDERED, settings, "", epoch=7, emptied_ms=5, **fields)
-    after_ms = 5 + (days or 10_000) * DAY_MS
+    after_ms = 5 + (minutes or 10**7) * 60_000
     assert list(expired([group], side.node.machine, after_ms - 1)) == []
-    wanted = [] if days is None else [pb.DeleteGroup(group_id=7, emptied_ms=5)]
+    wanted = [] if minutes is None else [pb.DeleteGroup(group_id=7, emptied_ms=5)]
     assert list(expired([group], side.node.machine, after_ms)) == wanted
     assert list(expired([group], side.node.machine, 0)) == [], "the time is not known"
 
