@@ -73,13 +73,12 @@ class PeerMessage(_message.Message):
     def __init__(self, term: _Optional[int] = ..., hello: _Optional[_Union[Hello, _Mapping]] = ..., hello_refused: _Optional[_Union[HelloRefused, _Mapping]] = ..., request_vote: _Optional[_Union[RequestVote, _Mapping]] = ..., vote: _Optional[_Union[Vote, _Mapping]] = ..., append_entries: _Optional[_Union[AppendEntries, _Mapping]] = ..., append_reply: _Optional[_Union[AppendReply, _Mapping]] = ..., stale_term: _Optional[_Union[StaleTerm, _Mapping]] = ..., pre_vote: _Optional[_Union[PreVote, _Mapping]] = ..., pre_vote_reply: _Optional[_Union[PreVoteReply, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., read_index: _Optional[_Union[ReadIndex, _Mapping]] = ..., read_index_reply: _Optional[_Union[ReadIndexReply, _Mapping]] = ..., install_snapshot: _Optional[_Union[InstallSnapshot, _Mapping]] = ..., snapshot_reply: _Optional[_Union[SnapshotReply, _Mapping]] = ..., fetch_segment: _Optional[_Union[FetchSegment, _Mapping]] = ..., segment_chunk: _Optional[_Union[SegmentChunk, _Mapping]] = ..., hold_files: _Optional[_Union[HoldFiles, _Mapping]] = ..., files_held: _Optional[_Union[FilesHeld, _Mapping]] = ..., confirmations: _Optional[_Union[Confirmations, _Mapping]] = ..., check_space: _Optional[_Union[CheckSpace, _Mapping]] = ..., check_space_reply: _Optional[_Union[CheckSpaceReply, _Mapping]] = ..., check_links: _Optional[_Union[CheckLinks, _Mapping]] = ..., check_links_reply: _Optional[_Union[CheckLinksReply, _Mapping]] = ..., echo: _Optional[_Union[Echo, _Mapping]] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("protocol", "cluster_id", "group", "node_id", "directory_id", "client_address", "session", "configuration", "feature_level_max", "incarnation", "durable_index", "birth_id", "listeners", "logged_birth_id", "dialled", "is_voter", "takes_short")
+    __slots__ = ("protocol", "cluster_id", "group", "node_id", "directory_id", "session", "configuration", "feature_level_max", "incarnation", "durable_index", "birth_id", "listeners", "logged_birth_id", "dialled", "is_voter", "takes_short", "release")
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     DIRECTORY_ID_FIELD_NUMBER: _ClassVar[int]
-    CLIENT_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     CONFIGURATION_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_MAX_FIELD_NUMBER: _ClassVar[int]
@@ -91,12 +90,12 @@ class Hello(_message.Message):
     DIALLED_FIELD_NUMBER: _ClassVar[int]
     IS_VOTER_FIELD_NUMBER: _ClassVar[int]
     TAKES_SHORT_FIELD_NUMBER: _ClassVar[int]
+    RELEASE_FIELD_NUMBER: _ClassVar[int]
     protocol: int
     cluster_id: bytes
     group: int
     node_id: str
     directory_id: bytes
-    client_address: str
     session: int
     configuration: int
     feature_level_max: int
@@ -108,7 +107,8 @@ class Hello(_message.Message):
     dialled: str
     is_voter: bool
     takes_short: bool
-    def __init__(self, protocol: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., group: _Optional[int] = ..., node_id: _Optional[str] = ..., directory_id: _Optional[bytes] = ..., client_address: _Optional[str] = ..., session: _Optional[int] = ..., configuration: _Optional[int] = ..., feature_level_max: _Optional[int] = ..., incarnation: _Optional[int] = ..., durable_index: _Optional[int] = ..., birth_id: _Optional[bytes] = ..., listeners: _Optional[_Iterable[_Union[Listener, _Mapping]]] = ..., logged_birth_id: _Optional[bytes] = ..., dialled: _Optional[str] = ..., is_voter: bool = ..., takes_short: bool = ...) -> None: ...
+    release: str
+    def __init__(self, protocol: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., group: _Optional[int] = ..., node_id: _Optional[str] = ..., directory_id: _Optional[bytes] = ..., session: _Optional[int] = ..., configuration: _Optional[int] = ..., feature_level_max: _Optional[int] = ..., incarnation: _Optional[int] = ..., durable_index: _Optional[int] = ..., birth_id: _Optional[bytes] = ..., listeners: _Optional[_Iterable[_Union[Listener, _Mapping]]] = ..., logged_birth_id: _Optional[bytes] = ..., dialled: _Optional[str] = ..., is_voter: bool = ..., takes_short: bool = ..., release: _Optional[str] = ...) -> None: ...
 
 class Listener(_message.Message):
     __slots__ = ("name", "address")

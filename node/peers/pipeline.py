@@ -33,7 +33,7 @@ from quorumlog.proto.tasks import spawn
 
 # A stream keeps its connection open, and TLS verifies a certificate only on a new one.
 _AGE_S_MAX: Final = 600.0
-# The least time between two attempts to open a stream, which a leader of an older release always refuses.
+# The least time between two attempts to open a stream. Meanwhile calls are forwarded one by one.
 _REOPEN_S: Final = 1.0
 
 

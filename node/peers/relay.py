@@ -25,7 +25,7 @@ from quorumlog.node.requests.message_groups import pack, split_at_large, unpack_
 from quorumlog.node.requests.outcomes import Writes
 from quorumlog.node.requests.read_ahead import ReadAhead
 from quorumlog.proto.methods import Method
-from quorumlog.proto.pipeline import ACCEPTS_GROUPS, SCARCITY_REPORT_S
+from quorumlog.proto.pipeline import SCARCITY_REPORT_S
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.tasks import spawn
 from quorumlog.raft.base.status import Role
@@ -193,8 +193,7 @@ class _Relay:
     async def _forward(self, requests: list[bytes]) -> None:
         if self._spans is not None:
             requests = [self._spans.begin(raw) for raw in requests]
-        are_grouped = len(requests) > 1 and (await self._leader.initial_metadata()).get(ACCEPTS_GROUPS)
-        for group in split_at_large(requests) if are_grouped else ([raw] for raw in requests):
+        for group in split_at_large(requests):
             for _ in group:
                 self._writes.begin()
             await self._leader.write(pack(group))

@@ -7,7 +7,7 @@ from enum import StrEnum
 
 
 class OtherCluster(StrEnum):
-    """The reasons to refuse a node as foreign. Older releases recognize them by their first two words."""
+    """The reasons to refuse a node as foreign."""
 
     BY_NAME = "another cluster"
     BY_BIRTH = (
@@ -28,4 +28,4 @@ class PeerIdentity:
     feature_level: int = 1  # the highest that it supports
     birth_id: bytes = b""  # the unique id of its cluster, or the origin; empty if not known yet
     logged_birth_id: bytes = b""  # by its log, which may not be committed; see handshake.py
-    is_voter: bool | None = False  # by its own log (Members.is_settled_voter); None: an older release
+    is_voter: bool = False  # by its own log (Members.is_settled_voter)

@@ -47,7 +47,7 @@ class PeerState:
     feature_level: int = 0  # the highest that it supports; 0 without a session
     login_address: str = ""  # from its last Hello; empty if it has none, or it is unknown
     external_address: str = ""  # from its last Hello; empty: it has none
-    run_id: str = ""  # from its last Hello: random, and only in that process's memory; empty before 0.4.0
+    run_id: str = ""  # from its last Hello: random, and only in that process's memory
 
 
 @dataclass(frozen=True, slots=True)

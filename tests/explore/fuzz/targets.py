@@ -44,7 +44,6 @@ from quorumlog.proto.token import BadToken, Token
 from quorumlog.proto.wire import frames as client_wire
 from quorumlog.proto.wire.frames import Splitter
 from quorumlog.raft.base.errors import CorruptHardState
-from quorumlog.raft.base.messages import expand
 from quorumlog.raft.hard_state import Saved
 from quorumlog.raft.network.wire import ATTACHMENT_BYTES_MAX, Decoder, WireError, encode
 from quorumlog.storage.errors import Corrupt, UnknownVersion, WrongIdentity
@@ -80,6 +79,7 @@ from quorumlog.storage.index import Index
 from quorumlog.storage.mapped_index import MappedIndex
 from tests.support.kafka import wire as kafka_wire
 from tests.support.kafka.versions import versions
+from tests.support.raft.short_messages import expand
 from tests.support.storage.model import parse_frames
 
 MIB = 1024 * 1024

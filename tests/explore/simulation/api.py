@@ -26,7 +26,6 @@ from quorumlog.node.requests.call import ANYONE, Handler, without_margin
 from quorumlog.node.requests.outcomes import Writes
 from quorumlog.node.requests.refusal_table import failure_for, refused_for
 from quorumlog.proto.methods import Method
-from quorumlog.proto.pipeline import ACCEPTS_GROUPS
 from tests.explore.simulation.loop import SimulatedLoop
 
 if TYPE_CHECKING:
@@ -276,9 +275,6 @@ class Relaying:
 
     async def write(self, raw: bytes) -> None:
         self._call.send(raw)
-
-    async def initial_metadata(self):
-        return {ACCEPTS_GROUPS: "1"}
 
     async def done_writing(self) -> None:
         """The caller has no more to say. (The simulated producer never ends its stream so.)"""

@@ -18,10 +18,10 @@ from typing import TYPE_CHECKING, Any, cast
 
 from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.peer_pb2 import PeerMessage
-from quorumlog.raft.base.messages import expand
 from quorumlog.raft.network.wire import PREFIX, SHORT, SHORT_SIZE
 from tests.explore.simulation.events import get_running
 from tests.explore.simulation.loop import SimulatedLoop
+from tests.support.raft.short_messages import expand
 from tests.support.simulated_disk import PowerCut
 
 if TYPE_CHECKING:

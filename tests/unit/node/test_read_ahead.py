@@ -5,7 +5,6 @@ import asyncio
 import pytest
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.grpc import call as grpc_call
 from quorumlog.node.requests.message_groups import pack, unpack_requests
 from quorumlog.node.requests.read_ahead import WINDOW_REQUESTS, ReadAhead
 from quorumlog.node.requests.request_budget import RequestBudget
@@ -82,23 +81,18 @@ def results_of(stream):
     return [each.results[0].failure.reason or each.results[0].base_offset for each in responses]
 
 
-@pytest.mark.parametrize("leader_accepts_groups", [True, False])
-async def test_a_follower_relays_batches_together_and_each_keeps_its_result(
-    pair, monkeypatch, leader_accepts_groups
-):
+async def test_a_follower_relays_batches_together_and_each_keeps_its_result(pair, monkeypatch):
     leader, follower = pair
     await leader.create("orders")
     messages = []
     monkeypatch.setattr(
         produce_stream, "unpack_requests", lambda raw: messages.append(raw) or unpack_requests(raw)
     )
-    if not leader_accepts_groups:
-        monkeypatch.setattr(grpc_call, "ACCEPTS_GROUPS", "x-other")
     stream = ScriptedStream(request_of(), request_of("missing"), request_of(), None)
     assert await stream.run(follower, Method.PRODUCE_STREAM) == "OK"
     assert results_of(stream) == [0, "UNKNOWN_TOPIC", 1]
     groups = [await unpack_requests(raw) for raw in messages]
-    assert [len(each) for each in groups if len(each) > 1] == ([3] if leader_accepts_groups else [])
+    assert [len(each) for each in groups if len(each) > 1] == [3]
 
 
 @pytest.mark.parametrize(

@@ -632,21 +632,6 @@ def test_a_new_leader_ends_its_session_with_an_unproved_learner(
     assert learner.raft_log.last_index == 0
 
 
-def test_a_learner_of_an_older_release_must_begin_empty(cluster: Cluster) -> None:
-    leader = settled(cluster)
-    add(cluster, leader, "n4")
-    handshake = up(leader).handshake
-    empty = PeerIdentity(b"d" * 16, 0, is_voter=None)
-    filled = replace(empty, term=1, configuration=2, durable_index=9)
-    assert "another cluster" in str(handshake.why_refuse("n4", filled))
-    assert handshake.why_refuse("n4", empty) is None
-    assert handshake.why_refuse("n4", filled) is None, "it reconnects while it catches up"
-    other = replace(filled, directory_id=b"e" * 16)
-    assert "another cluster" in str(handshake.why_refuse("n4", other))
-    up(leader).context.machine.birth_id = b"a" * 16
-    assert handshake.why_refuse("n4", replace(other, birth_id=b"a" * 16)) is None
-
-
 def test_only_a_voter_s_log_may_begin_with_another_configuration(cluster: Cluster) -> None:
     """A first leader can fail before its first entry is committed. Any other such log is foreign."""
     leader = settled(cluster)

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from quorumlog.proto.entry_pb2 import SYNC_ALWAYS
-from quorumlog.proto.peer_pb2 import AppendEntries, AppendReply, Hello, HelloRefused, PeerMessage
+from quorumlog.proto.peer_pb2 import AppendEntries, Hello, HelloRefused, PeerMessage
+from quorumlog.proto.release import RELEASE
 from quorumlog.raft.base.supervisor import Supervisor
 from quorumlog.raft.network import transport as module
 from quorumlog.raft.network.transport import Transport
@@ -51,29 +51,12 @@ async def test_messages_go_both_ways_with_their_attachments(pair: Pair) -> None:
     assert pair.listeners[0].messages[0][2].term == 2
 
 
-@pytest.mark.parametrize("is_older", [False, True])
-async def test_a_short_message_is_expanded_for_a_peer_of_an_older_release(pair, is_older, monkeypatch):
-    if is_older:
-        monkeypatch.setattr(module, "Hello", lambda takes_short, **fields: Hello(**fields))
+async def test_a_short_message_arrives_in_its_own_form(pair):
     first, _ = await both_up(pair)
     append, ack = (True, False, 3, 10, 8, 0), (False, True, 3, 11, 0, 1234)
     first.send_short(["n2", "absent"], append, b"frame")
     first.send_short(["n2"], ack)
     await pair.listeners[1].until(lambda: len(pair.listeners[1].messages) == 2)
-    if is_older:
-        request = AppendEntries(
-            previous_index=10, previous_term=3, commit_index=8, count=1, sync_policy=SYNC_ALWAYS
-        )
-        reply = AppendReply(
-            outcome=AppendReply.MATCHED,
-            index=11,
-            entry_term=3,
-            voter=True,
-            awaited=True,
-            clock_ms=1234,
-            synced_index=11,
-        )
-        append, ack = PeerMessage(term=3, append_entries=request), PeerMessage(term=3, append_reply=reply)
     assert [each[2:] for each in pair.listeners[1].messages] == [(append, b"frame"), (ack, None)]
 
 
@@ -345,6 +328,7 @@ def hello_of(pair, **changes):
         "cluster_id": config.cluster_id,
         "group": config.group,
         "node_id": "n1",
+        "release": RELEASE,
     }
     return PeerMessage(term=7, hello=Hello(**fields | changes))
 
@@ -365,11 +349,9 @@ async def test_after_a_refused_hello_nothing_on_that_connection_counts(pair, cha
     [
         (HelloRefused(reason="reworded", foreign=True), True),
         (HelloRefused(reason="another cluster member has this id", foreign=False), False),
-        (HelloRefused(reason="another cluster of the same name"), True),
-        (HelloRefused(reason="'n1' is not a member"), False),
     ],
 )
-async def test_a_flag_marks_a_node_as_foreign_unless_an_older_release_refuses_it(pair, refusal, is_foreign):
+async def test_only_a_flag_marks_a_node_as_foreign(pair, refusal, is_foreign):
     await pair.start(1)
     frames = on_the_wire(hello_of(pair)) + on_the_wire(PeerMessage(hello_refused=refusal))
     await closed_by(pair.configs[1].listen, frames)
@@ -402,20 +384,21 @@ async def test_a_node_at_another_member_s_address_refuses_without_condemning_the
     assert pair.listeners[0].refused == pair.listeners[0].opened == pair.listeners[1].opened == []
 
 
-async def test_an_older_release_at_another_member_s_address_gets_no_session(pair):
-    """It does not check whom the dialler wanted, so the dialler has to."""
+@pytest.mark.parametrize(
+    ("fields", "theirs"),
+    [({"release": "0.7.3"}, "0.7.3"), ({"release": "", "feature_level_max": 6}, "0.5.0 or older")],
+)
+async def test_a_peer_that_is_too_old_is_refused_with_both_releases(pair, caplog, fields, theirs):
+    transport = await pair.start(1, {})
+    await closed_by(pair.configs[1].listen, on_the_wire(hello_of(pair, **fields)))
+    assert pair.listeners[1].opened == []
+    assert f"node 'n1' runs quorumlog {theirs}, but {RELEASE} works only" in transport.why_refused("n1")
+    assert transport.why_refused("n1") in caplog.text
 
-    def greet(reader, writer):
-        writer.write(on_the_wire(hello_of(pair, node_id="n2")))
-        writers.append(writer)
 
-    writers = []
-    host, port = pair.configs[1].listen.split(":")
-    async with await asyncio.start_server(greet, host, int(port)):
-        first = await pair.start(0, {"n3": pair.configs[1].listen})
-        async with asyncio.timeout(20):
-            while not first.why_refused("n3"):  # noqa: ASYNC110
-                await asyncio.sleep(0)
-        for writer in writers:
-            writer.close()
-    assert pair.listeners[0].opened == []
+@pytest.mark.parametrize("fields", [{"release": "", "feature_level_max": 7}, {"release": "1.0.0"}], ids=str)
+async def test_a_peer_of_the_release_before_or_of_a_later_one_gets_a_session(pair, fields):
+    await pair.start(1, {})
+    goodbye = PeerMessage(hello_refused=HelloRefused())
+    await closed_by(pair.configs[1].listen, on_the_wire(hello_of(pair, **fields), goodbye))
+    assert len(pair.listeners[1].opened) == 1
