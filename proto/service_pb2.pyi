@@ -134,10 +134,9 @@ class ProduceResponse(_message.Message):
     def __init__(self, results: _Optional[_Iterable[_Union[ProduceResult, _Mapping]]] = ..., correlation: _Optional[int] = ..., sync_policy: _Optional[_Union[_entry_pb2.SyncPolicy, str]] = ..., throttled_ms: _Optional[int] = ..., base_offsets: _Optional[_Iterable[int]] = ..., accepts_packed: bool = ...) -> None: ...
 
 class ProduceResult(_message.Message):
-    __slots__ = ("base_offset", "append_time_ms", "raft_index", "raft_term", "duplicate", "failure", "token", "is_skipped")
+    __slots__ = ("base_offset", "append_time_ms", "raft_term", "duplicate", "failure", "token", "is_skipped")
     BASE_OFFSET_FIELD_NUMBER: _ClassVar[int]
     APPEND_TIME_MS_FIELD_NUMBER: _ClassVar[int]
-    RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     RAFT_TERM_FIELD_NUMBER: _ClassVar[int]
     DUPLICATE_FIELD_NUMBER: _ClassVar[int]
     FAILURE_FIELD_NUMBER: _ClassVar[int]
@@ -145,13 +144,12 @@ class ProduceResult(_message.Message):
     IS_SKIPPED_FIELD_NUMBER: _ClassVar[int]
     base_offset: int
     append_time_ms: int
-    raft_index: int
     raft_term: int
     duplicate: bool
     failure: Failure
     token: bytes
     is_skipped: bool
-    def __init__(self, base_offset: _Optional[int] = ..., append_time_ms: _Optional[int] = ..., raft_index: _Optional[int] = ..., raft_term: _Optional[int] = ..., duplicate: bool = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., token: _Optional[bytes] = ..., is_skipped: bool = ...) -> None: ...
+    def __init__(self, base_offset: _Optional[int] = ..., append_time_ms: _Optional[int] = ..., raft_term: _Optional[int] = ..., duplicate: bool = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., token: _Optional[bytes] = ..., is_skipped: bool = ...) -> None: ...
 
 class Failure(_message.Message):
     __slots__ = ("code", "reason", "message", "metadata")
@@ -261,14 +259,13 @@ class TransactResult(_message.Message):
     def __init__(self, base_offset: _Optional[int] = ...) -> None: ...
 
 class FetchRequest(_message.Message):
-    __slots__ = ("topic", "partition", "offset", "max_bytes", "max_wait_ms", "consistency", "min_raft_index", "topic_id", "after", "as_stored", "encodings", "require_current")
+    __slots__ = ("topic", "partition", "offset", "max_bytes", "max_wait_ms", "consistency", "topic_id", "after", "as_stored", "encodings", "require_current")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
     MAX_WAIT_MS_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
-    MIN_RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     AS_STORED_FIELD_NUMBER: _ClassVar[int]
@@ -280,22 +277,20 @@ class FetchRequest(_message.Message):
     max_bytes: int
     max_wait_ms: int
     consistency: Consistency
-    min_raft_index: int
     topic_id: int
     after: _containers.RepeatedScalarFieldContainer[bytes]
     as_stored: bool
     encodings: _containers.RepeatedScalarFieldContainer[int]
     require_current: bool
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_wait_ms: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., min_raft_index: _Optional[int] = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., as_stored: bool = ..., encodings: _Optional[_Iterable[int]] = ..., require_current: bool = ...) -> None: ...
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_wait_ms: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., as_stored: bool = ..., encodings: _Optional[_Iterable[int]] = ..., require_current: bool = ...) -> None: ...
 
 class ConsumeRequest(_message.Message):
-    __slots__ = ("topic", "partition", "offset", "max_bytes", "consistency", "min_raft_index", "until_end", "topic_id", "after", "encodings", "require_current")
+    __slots__ = ("topic", "partition", "offset", "max_bytes", "consistency", "until_end", "topic_id", "after", "encodings", "require_current")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
-    MIN_RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     UNTIL_END_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
@@ -306,20 +301,18 @@ class ConsumeRequest(_message.Message):
     offset: int
     max_bytes: int
     consistency: Consistency
-    min_raft_index: int
     until_end: bool
     topic_id: int
     after: _containers.RepeatedScalarFieldContainer[bytes]
     encodings: _containers.RepeatedScalarFieldContainer[int]
     require_current: bool
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., max_bytes: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., min_raft_index: _Optional[int] = ..., until_end: bool = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., encodings: _Optional[_Iterable[int]] = ..., require_current: bool = ...) -> None: ...
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., max_bytes: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., until_end: bool = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., encodings: _Optional[_Iterable[int]] = ..., require_current: bool = ...) -> None: ...
 
 class FetchResponse(_message.Message):
-    __slots__ = ("batches", "high_watermark", "start_offset", "applied_index", "next_offset", "deletes_since", "throttled_ms", "token")
+    __slots__ = ("batches", "high_watermark", "start_offset", "next_offset", "deletes_since", "throttled_ms", "token")
     BATCHES_FIELD_NUMBER: _ClassVar[int]
     HIGH_WATERMARK_FIELD_NUMBER: _ClassVar[int]
     START_OFFSET_FIELD_NUMBER: _ClassVar[int]
-    APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     DELETES_SINCE_FIELD_NUMBER: _ClassVar[int]
     THROTTLED_MS_FIELD_NUMBER: _ClassVar[int]
@@ -327,12 +320,11 @@ class FetchResponse(_message.Message):
     batches: _containers.RepeatedCompositeFieldContainer[FetchedBatch]
     high_watermark: int
     start_offset: int
-    applied_index: int
     next_offset: int
     deletes_since: bytes
     throttled_ms: int
     token: bytes
-    def __init__(self, batches: _Optional[_Iterable[_Union[FetchedBatch, _Mapping]]] = ..., high_watermark: _Optional[int] = ..., start_offset: _Optional[int] = ..., applied_index: _Optional[int] = ..., next_offset: _Optional[int] = ..., deletes_since: _Optional[bytes] = ..., throttled_ms: _Optional[int] = ..., token: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, batches: _Optional[_Iterable[_Union[FetchedBatch, _Mapping]]] = ..., high_watermark: _Optional[int] = ..., start_offset: _Optional[int] = ..., next_offset: _Optional[int] = ..., deletes_since: _Optional[bytes] = ..., throttled_ms: _Optional[int] = ..., token: _Optional[bytes] = ...) -> None: ...
 
 class FetchedBatch(_message.Message):
     __slots__ = ("base_offset", "append_time_ms", "header", "body")
@@ -481,11 +473,10 @@ class TopicEnds(_message.Message):
     def __init__(self, partitions: _Optional[_Iterable[int]] = ..., offsets: _Optional[_Iterable[int]] = ..., thinned_at: _Optional[int] = ...) -> None: ...
 
 class ListOffsetsRequest(_message.Message):
-    __slots__ = ("topic", "queries", "consistency", "min_raft_index", "topic_id", "after", "require_current", "bounds_of")
+    __slots__ = ("topic", "queries", "consistency", "topic_id", "after", "require_current", "bounds_of")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     QUERIES_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
-    MIN_RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
@@ -493,12 +484,11 @@ class ListOffsetsRequest(_message.Message):
     topic: str
     queries: _containers.RepeatedCompositeFieldContainer[OffsetQuery]
     consistency: Consistency
-    min_raft_index: int
     topic_id: int
     after: _containers.RepeatedScalarFieldContainer[bytes]
     require_current: bool
     bounds_of: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, topic: _Optional[str] = ..., queries: _Optional[_Iterable[_Union[OffsetQuery, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., min_raft_index: _Optional[int] = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ..., bounds_of: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, topic: _Optional[str] = ..., queries: _Optional[_Iterable[_Union[OffsetQuery, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ..., bounds_of: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class OffsetQuery(_message.Message):
     __slots__ = ("partition", "earliest", "latest", "append_time_ms", "last_records", "before")
@@ -517,18 +507,16 @@ class OffsetQuery(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., earliest: bool = ..., latest: bool = ..., append_time_ms: _Optional[int] = ..., last_records: _Optional[int] = ..., before: _Optional[int] = ...) -> None: ...
 
 class ListOffsetsResponse(_message.Message):
-    __slots__ = ("answers", "applied_index", "token", "partitions", "bounds")
+    __slots__ = ("answers", "token", "partitions", "bounds")
     ANSWERS_FIELD_NUMBER: _ClassVar[int]
-    APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     BOUNDS_FIELD_NUMBER: _ClassVar[int]
     answers: _containers.RepeatedCompositeFieldContainer[OffsetAnswer]
-    applied_index: int
     token: bytes
     partitions: int
     bounds: _containers.RepeatedCompositeFieldContainer[TopicBounds]
-    def __init__(self, answers: _Optional[_Iterable[_Union[OffsetAnswer, _Mapping]]] = ..., applied_index: _Optional[int] = ..., token: _Optional[bytes] = ..., partitions: _Optional[int] = ..., bounds: _Optional[_Iterable[_Union[TopicBounds, _Mapping]]] = ...) -> None: ...
+    def __init__(self, answers: _Optional[_Iterable[_Union[OffsetAnswer, _Mapping]]] = ..., token: _Optional[bytes] = ..., partitions: _Optional[int] = ..., bounds: _Optional[_Iterable[_Union[TopicBounds, _Mapping]]] = ...) -> None: ...
 
 class TopicBounds(_message.Message):
     __slots__ = ("topic", "topic_id", "start_offsets", "end_offsets")
@@ -573,10 +561,9 @@ class OpenProducerRequest(_message.Message):
     def __init__(self, producer_id: _Optional[int] = ..., name: _Optional[str] = ..., raft_group: _Optional[int] = ..., opener: _Optional[int] = ..., again: bool = ..., kafka: bool = ..., in_doubt: _Optional[_Iterable[_Union[TopicBatch, _Mapping]]] = ...) -> None: ...
 
 class OpenProducerResponse(_message.Message):
-    __slots__ = ("producer_id", "epoch", "raft_index", "last_epoch", "last_number", "mark", "raft_group", "last_token", "last_result")
+    __slots__ = ("producer_id", "epoch", "last_epoch", "last_number", "mark", "raft_group", "last_token", "last_result")
     PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
-    RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     LAST_EPOCH_FIELD_NUMBER: _ClassVar[int]
     LAST_NUMBER_FIELD_NUMBER: _ClassVar[int]
     MARK_FIELD_NUMBER: _ClassVar[int]
@@ -585,14 +572,13 @@ class OpenProducerResponse(_message.Message):
     LAST_RESULT_FIELD_NUMBER: _ClassVar[int]
     producer_id: int
     epoch: int
-    raft_index: int
     last_epoch: int
     last_number: int
     mark: int
     raft_group: int
     last_token: bytes
     last_result: TransactResponse
-    def __init__(self, producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., raft_index: _Optional[int] = ..., last_epoch: _Optional[int] = ..., last_number: _Optional[int] = ..., mark: _Optional[int] = ..., raft_group: _Optional[int] = ..., last_token: _Optional[bytes] = ..., last_result: _Optional[_Union[TransactResponse, _Mapping]] = ...) -> None: ...
+    def __init__(self, producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., last_epoch: _Optional[int] = ..., last_number: _Optional[int] = ..., mark: _Optional[int] = ..., raft_group: _Optional[int] = ..., last_token: _Optional[bytes] = ..., last_result: _Optional[_Union[TransactResponse, _Mapping]] = ...) -> None: ...
 
 class CreateTopicRequest(_message.Message):
     __slots__ = ("name", "partitions", "settings")
@@ -663,52 +649,44 @@ class DeleteTopicRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., topic_id: _Optional[int] = ...) -> None: ...
 
 class DescribeTopicRequest(_message.Message):
-    __slots__ = ("name", "min_raft_index", "consistency", "after", "require_current")
+    __slots__ = ("name", "consistency", "after", "require_current")
     NAME_FIELD_NUMBER: _ClassVar[int]
-    MIN_RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
     name: str
-    min_raft_index: int
     consistency: Consistency
     after: _containers.RepeatedScalarFieldContainer[bytes]
     require_current: bool
-    def __init__(self, name: _Optional[str] = ..., min_raft_index: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
 
 class ListTopicsRequest(_message.Message):
-    __slots__ = ("min_raft_index", "consistency", "after", "require_current")
-    MIN_RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ("consistency", "after", "require_current")
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
-    min_raft_index: int
     consistency: Consistency
     after: _containers.RepeatedScalarFieldContainer[bytes]
     require_current: bool
-    def __init__(self, min_raft_index: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
+    def __init__(self, consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
 
 class TopicResponse(_message.Message):
-    __slots__ = ("topic", "raft_index", "token", "warnings")
+    __slots__ = ("topic", "token", "warnings")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
-    RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
     topic: TopicDescription
-    raft_index: int
     token: bytes
     warnings: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, topic: _Optional[_Union[TopicDescription, _Mapping]] = ..., raft_index: _Optional[int] = ..., token: _Optional[bytes] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, topic: _Optional[_Union[TopicDescription, _Mapping]] = ..., token: _Optional[bytes] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ListTopicsResponse(_message.Message):
-    __slots__ = ("topics", "applied_index", "token")
+    __slots__ = ("topics", "token")
     TOPICS_FIELD_NUMBER: _ClassVar[int]
-    APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     topics: _containers.RepeatedCompositeFieldContainer[TopicDescription]
-    applied_index: int
     token: bytes
-    def __init__(self, topics: _Optional[_Iterable[_Union[TopicDescription, _Mapping]]] = ..., applied_index: _Optional[int] = ..., token: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, topics: _Optional[_Iterable[_Union[TopicDescription, _Mapping]]] = ..., token: _Optional[bytes] = ...) -> None: ...
 
 class TopicDescription(_message.Message):
     __slots__ = ("name", "topic_id", "created_ms", "partitions", "raft_group", "settings", "archived", "redacted_at", "tiered")
@@ -1180,18 +1158,6 @@ class SetSettingResponse(_message.Message):
     warnings: _containers.RepeatedScalarFieldContainer[str]
     def __init__(self, token: _Optional[bytes] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
-class SetSyncPolicyRequest(_message.Message):
-    __slots__ = ("policy",)
-    POLICY_FIELD_NUMBER: _ClassVar[int]
-    policy: _entry_pb2.SyncPolicy
-    def __init__(self, policy: _Optional[_Union[_entry_pb2.SyncPolicy, str]] = ...) -> None: ...
-
-class SetSyncPolicyResponse(_message.Message):
-    __slots__ = ("raft_index",)
-    RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
-    raft_index: int
-    def __init__(self, raft_index: _Optional[int] = ...) -> None: ...
-
 class UseKeyRequest(_message.Message):
     __slots__ = ("key_id", "rewrite")
     KEY_ID_FIELD_NUMBER: _ClassVar[int]
@@ -1267,14 +1233,12 @@ class SetMemberAddressRequest(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., peer_address: _Optional[str] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
 
 class MembersResponse(_message.Message):
-    __slots__ = ("members", "raft_index", "token")
+    __slots__ = ("members", "token")
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
-    RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     members: _containers.RepeatedCompositeFieldContainer[_entry_pb2.Member]
-    raft_index: int
     token: bytes
-    def __init__(self, members: _Optional[_Iterable[_Union[_entry_pb2.Member, _Mapping]]] = ..., raft_index: _Optional[int] = ..., token: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, members: _Optional[_Iterable[_Union[_entry_pb2.Member, _Mapping]]] = ..., token: _Optional[bytes] = ...) -> None: ...
 
 class TransferLeadershipRequest(_message.Message):
     __slots__ = ("target", "timeout_ms")

@@ -1275,11 +1275,6 @@ class ClusterStub(object):
                 request_serializer=quorumlog_dot_proto_dot_service__pb2.SetSettingRequest.SerializeToString,
                 response_deserializer=quorumlog_dot_proto_dot_service__pb2.SetSettingResponse.FromString,
                 _registered_method=True)
-        self.SetSyncPolicy = channel.unary_unary(
-                '/quorumlog.v1.Cluster/SetSyncPolicy',
-                request_serializer=quorumlog_dot_proto_dot_service__pb2.SetSyncPolicyRequest.SerializeToString,
-                response_deserializer=quorumlog_dot_proto_dot_service__pb2.SetSyncPolicyResponse.FromString,
-                _registered_method=True)
         self.Diagnose = channel.unary_unary(
                 '/quorumlog.v1.Cluster/Diagnose',
                 request_serializer=quorumlog_dot_proto_dot_service__pb2.DiagnoseRequest.SerializeToString,
@@ -1394,13 +1389,6 @@ class ClusterServicer(object):
 
     def SetSetting(self, request, context):
         """Changes a replicated setting.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
-    def SetSyncPolicy(self, request, context):
-        """Deprecated: use `SetSetting` with the key `log.sync`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -1559,11 +1547,6 @@ def add_ClusterServicer_to_server(servicer, server):
                     request_deserializer=quorumlog_dot_proto_dot_service__pb2.SetSettingRequest.FromString,
                     response_serializer=quorumlog_dot_proto_dot_service__pb2.SetSettingResponse.SerializeToString,
             ),
-            'SetSyncPolicy': grpc.unary_unary_rpc_method_handler(
-                    servicer.SetSyncPolicy,
-                    request_deserializer=quorumlog_dot_proto_dot_service__pb2.SetSyncPolicyRequest.FromString,
-                    response_serializer=quorumlog_dot_proto_dot_service__pb2.SetSyncPolicyResponse.SerializeToString,
-            ),
             'Diagnose': grpc.unary_unary_rpc_method_handler(
                     servicer.Diagnose,
                     request_deserializer=quorumlog_dot_proto_dot_service__pb2.DiagnoseRequest.FromString,
@@ -1719,33 +1702,6 @@ class Cluster(object):
             '/quorumlog.v1.Cluster/SetSetting',
             quorumlog_dot_proto_dot_service__pb2.SetSettingRequest.SerializeToString,
             quorumlog_dot_proto_dot_service__pb2.SetSettingResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def SetSyncPolicy(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_unary(
-            request,
-            target,
-            '/quorumlog.v1.Cluster/SetSyncPolicy',
-            quorumlog_dot_proto_dot_service__pb2.SetSyncPolicyRequest.SerializeToString,
-            quorumlog_dot_proto_dot_service__pb2.SetSyncPolicyResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -23,7 +23,7 @@ async def single_records(run: Run) -> Sequence[Result]:
     """Compare an archived topic with an equal one in the log's segments."""
     async with run.ours(1, _SETTINGS) as ours:
         client = ours.client
-        await client.set_sync_policy("os")
+        await client.set_setting("log.sync", "os")
         archived, deleted, logged = [await ours.target() for _ in range(3)]
         await _write(client, archived, _RECORDS)
         await _write(client, deleted, 1)

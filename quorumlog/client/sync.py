@@ -24,14 +24,7 @@ from collections.abc import (
 from contextlib import contextmanager, suppress
 from functools import partial
 from types import TracebackType
-from typing import (
-    Any,
-    Generic,
-    Literal,
-    Protocol,
-    TypeVar,
-    overload,
-)
+from typing import Any, Generic, Literal, Protocol, TypeVar, overload
 
 from quorumlog.client.admin.comparing import Comparison, SegmentSum
 from quorumlog.client.admin.describe import (
@@ -43,7 +36,6 @@ from quorumlog.client.admin.describe import (
     Quota,
     Setting,
     StopCheck,
-    SyncPolicy,
     Topic,
 )
 from quorumlog.client.admin.describe_groups import (
@@ -578,18 +570,13 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         """Return the assigned (topic, partition) pairs."""
         return self._thread.run(self._consumer.assignment(), _read(self._consumer))
 
-    def assign(
-        self,
-        partitions: Iterable[tuple[str, int]] | None = None,
-        *,
-        places: Iterable[tuple[str, int]] | None = None,
-    ) -> None:
+    def assign(self, partitions: Iterable[tuple[str, int]]) -> None:
         """Replace the assignment with these (topic, partition) pairs. Not available in a consumer group.
 
         Partitions that remain keep their positions, and new ones begin at `start`. After UnknownTopic or
-        UnknownPartition, the assignment is unchanged. `places` is a deprecated name for `partitions`.
+        UnknownPartition, the assignment is unchanged.
         """
-        self._thread.run(self._consumer.assign(partitions, places=places), _reads(self._consumer))
+        self._thread.run(self._consumer.assign(partitions), _reads(self._consumer))
 
     def position(self, topic: str, partition: int) -> int:
         """Return the offset of the next record that the consumer will return.
@@ -2314,10 +2301,6 @@ class Client(Surface):
         to "now" to reset them.
         """
         self._thread.run(self._client.set_setting(key, value), _write(self._client))
-
-    def set_sync_policy(self, policy: SyncPolicy) -> None:
-        """Deprecated: use `set_setting("log.sync", policy)`. Raises UnknownOption."""
-        self._thread.run(self._client.set_sync_policy(policy), _write(self._client))
 
     def list_grants(self, *, consistency: Consistency = "session") -> tuple[Grant, ...]:
         """Return the grants (ACL entries) by id, except those defined in nodes' configuration files."""

@@ -21,7 +21,7 @@ from quorumlog.client.transaction.transactor import Conditions, Transactor
 from quorumlog.copying.ledger import GAPS, OTHER_NAME, POSITIONS, Checkpoint, CopyRefused, Ledger, Position
 from quorumlog.proto import batch, batch_pb2, entry_pb2, service_pb2
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, MIB, TRANSACTION_BATCHES_MAX
-from quorumlog.proto.token import Token
+from quorumlog.proto.token import raft_index_in
 
 LOOK_S: Final = 5.0  # between checks for new partitions in the source
 _RECORDS_AT_ONCE: Final = 10_000
@@ -199,7 +199,7 @@ class Copier:
 
     async def _copy(self, topic: Topic, ledger: Ledger) -> bool:
         """Copy from the last checkpoint on. Return False if it must resume, as after a source change."""
-        now_index = int(Token(self._source.session_token))
+        now_index = raft_index_in(self._source.session_token)
         for number in range(len(topic.partitions)):
             began = ledger.checkpoints[number].began if number in ledger.checkpoints else now_index
             self._began[number] = max(began, self._began.get(number, 0))
@@ -250,7 +250,7 @@ class Copier:
             ) from error
         self._warn(problem)
         await self._describe()  # the session token then covers the compaction
-        self._began[int(error.metadata["partition"])] = int(Token(self._source.session_token))
+        self._began[int(error.metadata["partition"])] = raft_index_in(self._source.session_token)
 
     async def _pass_gaps(self, consumer: AsyncConsumer, topic: Topic, ledger: Ledger) -> None:
         """Note removed tombstones after the last copied records, or the next run would report them."""

@@ -225,7 +225,6 @@ def access(client, name):
 
 def storage(client, name):
     client.use_key("none")
-    client.set_sync_policy("always")
     client.set_setting("log.sync", "always")
     assert "log.sync" in [setting.key for setting in client.settings()]
     client.sum_segments("n1")

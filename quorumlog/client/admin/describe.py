@@ -5,15 +5,13 @@ from __future__ import annotations
 import datetime as dt
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Final, Literal, TypeAlias
+from typing import Final
 
 from quorumlog.client.admin.topic_limits import Cleanup
 from quorumlog.client.base.causes import cause_of
 from quorumlog.client.producer.core import POLICY_NAMES
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.kafka.stored_configs import has_endless_retention
-
-SyncPolicy: TypeAlias = Literal["always", "interval", "os"]
 
 _DAY_MS: Final = 86_400_000
 

@@ -18,7 +18,7 @@ from quorumlog.proto.codec import load_codec
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.proto.invariants import checked
 from quorumlog.proto.protocol import TURN_RECORDS
-from quorumlog.proto.token import NO_TOKEN, Token
+from quorumlog.proto.token import NO_TOKEN, Token, raft_index_in
 
 # Called with the first deleted offset and the first available one.
 OnGap: TypeAlias = Callable[[TopicPartition, int, int], None]
@@ -165,7 +165,7 @@ class Cursor:
         """Note the first response. A reader that asks for whatever is retained has read no value yet."""
         self.is_new = False
         if self.strict and (self.fetched <= start_offset or self.may_begin_later):
-            self.began, self.began_at = int(Token(token)), self.fetched
+            self.began, self.began_at = raft_index_in(token), self.fetched
 
     def _check_deletes(self, response: service_pb2.FetchResponse) -> None:
         """Raise DeletesMissed if compaction may have removed tombstones for values that were already read."""
@@ -173,7 +173,7 @@ class Cursor:
             self._begin(response.start_offset, response.token)
         if not response.deletes_since:
             return
-        if self.began < int(Token(response.deletes_since)):
+        if self.began < raft_index_in(response.deletes_since):
             place = f"{self.topic}/{self.partition}"
             raise errors.DeletesMissed(
                 f"{place}: tombstones after offset {self.fetched} were removed before they were read",

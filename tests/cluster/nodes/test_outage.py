@@ -5,7 +5,8 @@ from contextlib import ExitStack, closing, suppress
 import pytest
 from prometheus_client import CollectorRegistry
 
-from quorumlog.client import Client, TopicPartition, errors
+from quorumlog.client import Client, TopicPartition
+from quorumlog.client.base import errors
 from quorumlog.client.metrics import prometheus
 from quorumlog.testing.cluster import LocalCluster
 from tests.support.waiting import UNIT_S, eventually

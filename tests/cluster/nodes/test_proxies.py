@@ -13,7 +13,8 @@ from typing import NamedTuple
 
 import pytest
 
-from quorumlog.client import Client, Tls, errors
+from quorumlog.client import Client, Tls
+from quorumlog.client.base import errors
 from quorumlog.client.connection import silence
 from quorumlog.client.grpc.transport import GrpcTransport
 from quorumlog.command.main import main

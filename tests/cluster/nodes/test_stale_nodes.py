@@ -9,6 +9,7 @@ import pytest
 
 from quorumlog.client import Client, NotCaughtUp, OutcomeUnknown, Timeout
 from quorumlog.client.connection import silence
+from quorumlog.proto.token import raft_index_in
 from quorumlog.testing.cluster import LocalCluster
 from tests.support.waiting import eventually
 
@@ -152,7 +153,7 @@ def test_verify_compares_the_members_when_a_removed_node_is_asked(cluster, topic
         compared = client.compare_replicas()
     assert compared.equal
     assert set(compared.nodes) == set(cluster.node_ids) - {follower}
-    assert compared.last_index >= int(written.token)
+    assert compared.last_index >= raft_index_in(written.token)
 
 
 @pytest.mark.long

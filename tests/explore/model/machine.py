@@ -38,7 +38,7 @@ from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.cleaner import planner
 from quorumlog.node.reading import object_store, remote_cache
 from quorumlog.node.reading.selection import Isolation
-from quorumlog.proto.token import Token
+from quorumlog.proto.token import raft_index_in
 from quorumlog.storage.format.keyring import Keyring
 from quorumlog.storage.format.remote_file import ObjectName
 from tests.explore.model.disk import KEYS, PLAIN, copies_in
@@ -1015,7 +1015,7 @@ class LogModel(RuleBasedStateMachine):
             stored = await send_as_kafka(self.log, topic.name, outgoing, now_ms, name)
         else:
             sent = await producer.send_records(topic.name, outgoing)
-            stored = [(each.offset, int(Token(each.token))) for each in sent]
+            stored = [(each.offset, raft_index_in(each.token)) for each in sent]
         for record, number, (offset, raft_index) in zip(records, places, stored, strict=True):
             record.offset, record.raft_index, record.is_kafka = offset, raft_index, is_kafka
             record.append_ms = record.seen_ms = now_ms

@@ -97,7 +97,6 @@ MATRIX = {
     "/quorumlog.v1.Cluster/DescribeAccess": {"admin"},
     "/quorumlog.v1.Cluster/CheckAccess": EVERYBODY - {"node"},
     "/quorumlog.v1.Cluster/SetSetting": {"admin"},
-    "/quorumlog.v1.Cluster/SetSyncPolicy": {"admin"},
     "/quorumlog.v1.Cluster/SetQuota": {"admin"},
     "/quorumlog.v1.Cluster/ListQuotas": {"admin"},
     "/quorumlog.v1.Cluster/DescribeSettings": {"admin"},

@@ -110,7 +110,6 @@ def _fields(times_ms):
         },
         Method.CHECK_ACCESS: {"client": "other", "role": "consume", "topic": HISTORY},
         Method.SET_SETTING: {"key": "log.retention_bytes", "value": "1000GiB"},
-        Method.SET_SYNC_POLICY: {"policy": "SYNC_ALWAYS"},
         Method.TRANSFER_LEADERSHIP: {"target": "n1"},
         Method.SUM_SEGMENTS: {"with_archive": True},
         Method.CHECK_STOP: {"node_id": "n1"},

@@ -14,7 +14,8 @@ from zoneinfo import ZoneInfo
 import pytest
 
 import quorumlog
-from quorumlog.client import JsonSerializer, errors
+from quorumlog.client import JsonSerializer
+from quorumlog.client.base import errors
 from tests.support.docs.pages import DOCS
 from tests.support.seeds import seed_for
 

@@ -14,7 +14,8 @@ from math import inf, isfinite, nan
 import pytest
 
 import quorumlog
-from quorumlog.client import AsyncClient, JsonSerializer, StringSerializer, errors
+from quorumlog.client import AsyncClient, JsonSerializer, StringSerializer
+from quorumlog.client.base import errors
 from quorumlog.client.base.arguments import duration_ms, timestamp_ms
 from quorumlog.client.consumer.starts import parse_moment, parse_start
 from quorumlog.client.queue.sender import _delay_ms

@@ -11,8 +11,9 @@ from decimal import Decimal
 import pytest
 
 import quorumlog
-from quorumlog.client import AsyncConsumer, ProducerRecord, errors
+from quorumlog.client import AsyncConsumer, ProducerRecord
 from quorumlog.client.arrow import ranges
+from quorumlog.client.base import errors
 from tests.support.seeds import seed_for
 from tests.support.waiting import eventually
 

@@ -4,7 +4,8 @@ import asyncio
 
 import pytest
 
-from quorumlog.client import AsyncClient, ProducerRecord, errors
+from quorumlog.client import AsyncClient, ProducerRecord
+from quorumlog.client.base import errors
 from quorumlog.client.connection import topics
 from quorumlog.proto.partitioning import partition_of_key
 from tests.support.client.clusters import addresses

@@ -10,8 +10,8 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import pytest
 
 import quorumlog
-from quorumlog.client import ProducerRecord, errors
-from quorumlog.client.base import log_relay
+from quorumlog.client import ProducerRecord
+from quorumlog.client.base import errors, log_relay
 from quorumlog.client.base.loop_thread import LoopThread
 from tests.support.client.clusters import addresses
 from tests.support.waiting import UNIT_S

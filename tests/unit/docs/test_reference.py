@@ -20,8 +20,6 @@ BUILD_OUTPUT = {"__pycache__", "node_modules", "target"}
 
 def test_every_public_name_is_in_the_api_reference():
     text = "".join(page.read_text() for page in (DOCS / "reference" / "api").glob("*.md"))
-    compatibility = (DOCS / "reference" / "compatibility.md").read_text()
-    text += compatibility.partition("## Deprecated names")[2].partition("\n## ")[0]
     modules = re.findall(r"automodule:: (\S+)", text)
     missing = [
         name

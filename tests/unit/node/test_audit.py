@@ -106,13 +106,6 @@ async def test_no_event_goes_to_a_user_topic_of_that_name(node: LocalNode) -> No
     assert "orders" in [each.get("name") for each in await events(node)]
 
 
-async def test_set_sync_policy_is_audited_like_its_successor(node: LocalNode) -> None:
-    await node.cluster.SetSyncPolicy(pb.SetSyncPolicyRequest())
-    called, requested = await events(node)
-    assert called["method"] == "/quorumlog.v1.Cluster/SetSyncPolicy"
-    assert requested["change"] == 'key: "log.sync" value: "always"'
-
-
 @pytest.mark.slow
 async def test_neither_a_flood_nor_a_quota_nor_an_election_hides_a_change(
     node: LocalNode, authority: TestAuthority

@@ -7,8 +7,8 @@ import socket
 import grpc.aio
 import pytest
 
-from quorumlog.client import AsyncClient, errors
-from quorumlog.client.base import forking
+from quorumlog.client import AsyncClient
+from quorumlog.client.base import errors, forking
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.network.network_link import NetworkLink
 from quorumlog.proto import service_pb2

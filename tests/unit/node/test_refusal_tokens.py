@@ -4,11 +4,12 @@ import asyncio
 
 import pytest
 
-from quorumlog.client import AsyncClient, GuardFailed, NoRecord, QuorumlogError, errors
+from quorumlog.client import AsyncClient, GuardFailed, NoRecord, QuorumlogError
+from quorumlog.client.base import errors
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.requests.refusal_table import refused_at
 from quorumlog.proto.reason import Reason
-from quorumlog.proto.token import Token
+from quorumlog.proto.token import Token, raft_index_in
 from tests.support.local_node import batch_of
 from tools.lint import refusals_without_tokens
 
@@ -42,7 +43,7 @@ async def test_exactly_the_reasons_about_state_have_a_token(node):
     machine = node.raft_group.machine
     tokens = {each: dict(refused_at(machine, Refusal(each, "")).metadata).get("token") for each in Reason}
     assert {each for each, token in tokens.items() if token} == set(WITH_TOKENS.split())
-    assert int(Token.parse(tokens[Reason.NO_RECORD])) == machine.applied_index
+    assert raft_index_in(Token.parse(tokens[Reason.NO_RECORD])) == machine.applied_index
     from_the_leader = Refusal(Reason.GUARD_FAILED, "", token="later")
     assert refused_at(machine, from_the_leader).metadata == (("token", "later"),)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorumlog.proto.methods import BY_NUMBER, Method, Streaming
+from quorumlog.proto.methods import BY_NUMBER, RETIRED_NUMBERS, Method, Streaming
 from tests.support.extreme_requests import SERVICES
 
 
@@ -13,5 +13,6 @@ def test_the_table_agrees_with_the_services() -> None:
         for method in service.methods
     }
     assert {method: (method.streaming is Streaming.BOTH, method.is_stream) for method in Method} == declared
-    assert sorted(BY_NUMBER) == list(range(len(Method))), "each method has a wire number of its own"
+    numbers = sorted((*BY_NUMBER, *RETIRED_NUMBERS))
+    assert numbers == list(range(len(Method) + len(RETIRED_NUMBERS))), "each has a wire number of its own"
     assert len({method.label for method in Method}) == len(Method)

@@ -10,13 +10,12 @@ from quorumlog.proto.token import (
     BIRTH_ID_BYTES,
     NO_TOKEN,
     RAFT_GROUPS_MAX,
-    RAFT_INDEX_MAX,
     BadToken,
     Token,
 )
 
 OURS = b"our cluster's id"
-INDEXES = st.dictionaries(st.integers(0, RAFT_GROUPS_MAX - 1), st.integers(0, RAFT_INDEX_MAX))
+INDEXES = st.dictionaries(st.integers(0, RAFT_GROUPS_MAX - 1), st.integers(0, 2**64 - 1))
 TOKENS = st.one_of(st.just(NO_TOKEN), st.builds(Token.of, st.sampled_from((OURS, b"")), INDEXES))
 
 

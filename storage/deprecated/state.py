@@ -1,6 +1,0 @@
-"""Deprecated: use `quorumlog.storage.format.snapshot`."""
-
-from quorumlog.storage.format.snapshot import *  # noqa: F403 - an alias of the whole module
-from quorumlog.storage.format.snapshot import SnapshotFile
-
-StateFile = SnapshotFile
