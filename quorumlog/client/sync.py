@@ -717,7 +717,7 @@ class Transaction(Surface, Generic[K, V]):
     ) -> None:
         """Add a record to the transaction. The arguments are those of a producer's send().
 
-        Raises TransactionTooLarge, WrongType or InvalidRequest.
+        Raises RecordTooLarge, TransactionTooLarge, WrongType or InvalidRequest.
         """
         self._transaction.send(topic, value, key, headers, partition, timestamp_ms)
 

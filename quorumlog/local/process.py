@@ -43,8 +43,8 @@ class NodeEnded(QuorumlogError):
         return "cannot be bound" in self.message  # by text: only the node's log tells why it has exited
 
 
-class UnknownNode(ValueError, KeyError):
-    """A node id that the cluster does not have. It is a KeyError too, for programs that catch that."""
+class UnknownNode(ValueError):
+    """A node id that the cluster does not have."""
 
     def __init__(self, unknown: Iterable[str], known: Iterable[str]) -> None:
         super().__init__(sorted(map(str, unknown)), list(known))

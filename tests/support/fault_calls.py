@@ -65,8 +65,6 @@ def an_unknown_node_is_a_value_error(cluster):
             getattr(cluster, name)("n9")
     with pytest.raises(ValueError, match="n9"):
         cluster.partition({"n1"}, {"n9"})
-    with pytest.raises(KeyError):  # as it was on processes
-        cluster.kill("n9")
 
 
 def overlapping_groups_are_a_value_error_and_cut_nothing(cluster):

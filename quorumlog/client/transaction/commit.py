@@ -13,6 +13,7 @@ from quorumlog.client.base.arguments import Headers
 from quorumlog.client.base.errors import (
     EncodingFailed,
     OutOfSequence,
+    RecordTooLarge,
     TopicReplaced,
     UnknownPartition,
     UnknownTopic,
@@ -28,7 +29,6 @@ from quorumlog.client.producer.outgoing import preparation
 from quorumlog.client.producer.partitioner import PartitionChoice, Partitioner
 from quorumlog.client.tracing.activation import trace_injector
 from quorumlog.client.transaction.content import Content
-from quorumlog.client.transaction.oversized import RecordExceedsBatch
 from quorumlog.client.transaction.placement import is_unplaced, placement
 from quorumlog.client.transaction.transactor import Attempt, Conditions, Transactor
 from quorumlog.proto.batch import BatchTooLarge
@@ -105,7 +105,7 @@ async def commit(
         try:
             placed = content.batches(partitions, CODECS[options.compression_type])
         except BatchTooLarge as error:
-            raise RecordExceedsBatch(f"transaction: {error}") from error
+            raise RecordTooLarge(f"transaction: {error}") from error
         except (ValueError, MemoryError) as error:
             raise EncodingFailed(f"transaction: {error}") from error
         conditions = Conditions(guards, content.commit, content.settles, span)

@@ -8,9 +8,8 @@ from hashlib import blake2b
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from quorumlog.client.base.arguments import Headers
-from quorumlog.client.base.errors import TransactionTooLarge
+from quorumlog.client.base.errors import RecordTooLarge, TransactionTooLarge
 from quorumlog.client.connection.layout import prepared_for
-from quorumlog.client.transaction.oversized import RecordExceedsTransaction
 from quorumlog.proto import batch_pb2, service_pb2
 from quorumlog.proto.batch import Record, encode_batch
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, MIB, TRANSACTION_BATCHES_MAX, TRANSACTION_BYTES_MAX
@@ -62,12 +61,12 @@ class Content:
         partition: int | None,
         timestamp_ms: int,
     ) -> None:
-        """Add a record. Raises TransactionTooLarge."""
+        """Add a record. Raises RecordTooLarge, TransactionTooLarge."""
         record = Record(value, key, headers, timestamp_ms)
         size = self.size + record.size + _RECORD_OVERHEAD_BYTES
         if size > TRANSACTION_BYTES_MAX:
             is_alone = counted_size(record) > TRANSACTION_BYTES_MAX
-            raise (RecordExceedsTransaction if is_alone else TransactionTooLarge)(
+            raise (RecordTooLarge if is_alone else TransactionTooLarge)(
                 f"this record would take the transaction over its limit of {TRANSACTION_BYTES_MAX // MIB} MiB"
             )
         self.size = size

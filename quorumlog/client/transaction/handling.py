@@ -52,7 +52,7 @@ class Results:
     ) -> None:
         """Add a record that is committed atomically with the offset of the input record.
 
-        Raises WrongType, InvalidRequest or TransactionTooLarge.
+        Raises WrongType, InvalidRequest, RecordTooLarge or TransactionTooLarge.
         """
         now_ms = time.time_ns() // 1_000_000
         self._content.add(

@@ -19,7 +19,6 @@ from quorumlog.client.base.surface import Surface
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.transaction.commit import TransactionOptions, TransactionResult, commit
 from quorumlog.client.transaction.content import Content, Sent, counted_size
-from quorumlog.client.transaction.oversized import RecordExceedsTransaction
 from quorumlog.client.transaction.transactor import Transactor
 from quorumlog.proto import batch
 from quorumlog.proto.protocol import MIB, TRANSACTION_BYTES_MAX
@@ -219,7 +218,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
         record = batch.Record(value_bytes, key_bytes, pairs, stamp)
         if (size := counted_size(record)) > TRANSACTION_BYTES_MAX:
             problem = f"its {size} bytes exceed a transaction's limit of {TRANSACTION_BYTES_MAX // MIB} MiB"
-            return _of_row(RecordExceedsTransaction(problem), mark), mark
+            return _of_row(errors.RecordTooLarge(problem), mark), mark
         return _Row(Sent(topic, record, partition), mark, size), mark
 
     def _add(self, row: _Checked, mark: int) -> tuple[_Group, int] | None:

@@ -110,7 +110,7 @@ class AsyncTransaction(Surface, Generic[K, V]):
     ) -> None:
         """Add a record to the transaction. The arguments are those of a producer's send().
 
-        Raises TransactionTooLarge, WrongType or InvalidRequest.
+        Raises RecordTooLarge, TransactionTooLarge, WrongType or InvalidRequest.
         """
         self._check_open()
         topic = arguments.topic_name(topic)

@@ -266,8 +266,6 @@ def test_a_test_finds_nothing_of_the_one_before(processes: LocalCluster) -> None
 def test_an_invalid_name_is_an_error(cluster: LocalCluster) -> None:
     with pytest.raises(ValueError, match="unknown nodes: n9; expected n1, n2, n3"):
         cluster.partition({"n9"})
-    with pytest.raises(KeyError):
-        cluster.kill("n9")
 
 
 def test_no_process_is_left_behind(tmp_path: Path) -> None:

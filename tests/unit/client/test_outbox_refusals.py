@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import pickle
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -12,9 +11,7 @@ import pytest
 import quorumlog
 from quorumlog.client import (
     AlreadyDone,
-    EncodingFailed,
     RecordTooLarge,
-    TransactionTooLarge,
     UnknownTopic,
 )
 from quorumlog.client.base.arguments import HEADERS_MAX
@@ -39,8 +36,6 @@ async def stored(log: AsyncEmbeddedLog) -> list[bytes | None]:
     ("topic", "size", "headers", "kind"),
     [
         ("t", TOPIC_BYTES_MAX + 1, 0, RecordTooLarge),
-        ("t", RECORD_BYTES_MAX + 1, 0, EncodingFailed),
-        ("t", TRANSACTION_BYTES_MAX + 1, 0, TransactionTooLarge),
         ("t", RECORD_BYTES_MAX + 1, 0, RecordTooLarge),
         ("t", TRANSACTION_BYTES_MAX + 1, 0, RecordTooLarge),
         ("t", 1, HEADERS_MAX + 1, RecordTooLarge),
@@ -64,17 +59,12 @@ async def test_a_refused_row_is_named_and_only_the_earlier_rows_are_stored(log, 
         assert outbox.mark == 3
 
 
-@pytest.mark.parametrize(
-    ("size", "released"),
-    [(RECORD_BYTES_MAX + 1, EncodingFailed), (TRANSACTION_BYTES_MAX + 1, TransactionTooLarge)],
-)
-async def test_a_transactions_large_record_is_too_large_and_keeps_its_released_class(log, size, released):
+@pytest.mark.parametrize("size", [RECORD_BYTES_MAX + 1, TRANSACTION_BYTES_MAX + 1])
+async def test_a_transactions_large_record_is_too_large(log, size):
     with pytest.raises(RecordTooLarge) as refused:
         async with log.transaction() as transaction:
             transaction.send("t", bytes(size))
-    error = pickle.loads(pickle.dumps(refused.value))
-    assert isinstance(error, released)
-    assert (error.code, error.outcome_unknown) == (released.code, False)
+    assert (type(refused.value), refused.value.outcome_unknown) == (RecordTooLarge, False)
     assert await stored(log) == []
 
 
@@ -93,7 +83,7 @@ def test_no_row_passes_one_that_exceeds_a_transaction_until_that_is_replaced(tmp
         with log.outbox("relay") as outbox:
             outbox.submit("t", b"1", mark=1)
             for mark, value in (2, bytes(TRANSACTION_BYTES_MAX)), (3, b"3"):
-                with pytest.raises(TransactionTooLarge) as refused:
+                with pytest.raises(RecordTooLarge) as refused:
                     outbox.submit("t", value, mark=mark)
                 assert (refused.value.metadata["mark"], outbox.mark) == ("2", 1)
             outbox.submit("t", b"smaller", mark=2)

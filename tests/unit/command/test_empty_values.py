@@ -1,4 +1,4 @@
-"""An empty value, as from an unset shell variable, never aims a destructive command at a default."""
+"""An empty value, as from an unset shell variable, never aims a command at a default."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ import pytest
 
 from quorumlog.backup.__main__ import _outcome_of
 from quorumlog.command.main import build_parser, main
-from quorumlog.command.shell.empty_values import ACCEPT_EMPTY_VALUES
 from quorumlog.command.shell.parser import Command
 from tests.support.command.running import all_commands
 
@@ -57,9 +56,16 @@ def options_with_values(command: click.Command) -> list[str]:
     return [flag for each in options for flag in each.opts if flag not in ("--profile", "--because")]
 
 
-def test_every_command_is_either_destructive_or_listed_as_accepting_empty_values() -> None:
-    assert set(COMMANDS) - ACCEPT_EMPTY_VALUES == set(DESTRUCTIVE)
-    assert set(COMMANDS) >= ACCEPT_EMPTY_VALUES
+@pytest.mark.parametrize("name", COMMANDS)
+def test_every_command_refuses_an_empty_value_of_an_option_that_selects_something(name: str) -> None:
+    command = COMMANDS[name]
+    meaningful = {"profile", "key", "value", "values", "dead_letters", "reason", "because"}
+    for parameter in [each for each in command.params if each.name not in meaningful]:
+        context = click.Context(command, click.Context(build_parser(), info_name="quorumlog"), name)
+        context.params[parameter.name] = ""
+        context.set_parameter_source(parameter.name, click.core.ParameterSource.COMMANDLINE)
+        with pytest.raises(click.BadParameter, match="is a shell variable unset"):
+            command.invoke(context)
 
 
 @pytest.mark.parametrize("name", DESTRUCTIVE)
@@ -83,6 +89,10 @@ def test_an_empty_value_of_any_option_or_argument_is_a_usage_error(name: str) ->
     [
         ["topic", "rm", "orders", "--servers="],
         ["backup", "a/b", "--data", ""],
+        ["produce", "orders", "value", "-s", ""],
+        ["produce", "", "value"],
+        ["topic", "ls", "-s", ""],
+        ["local", "-d", ""],
         ["-s", "a:1", "topic", "delete", "orders", "-s", ""],
     ],
 )
@@ -98,7 +108,8 @@ def test_other_spellings_are_refused_too(line: list[str]) -> None:
         ["group", "set", "billing", "--dead-letters", ""],
         ["produce", "orders", "", "--key", ""],
         ["accept-directory", "data", "--because", ""],
-        ["topic", "ls", "-s", ""],
+        ["consume", "orders", "--key", ""],
+        ["group", "pause", "billing", "--reason", ""],
         ["-s", "", "topic", "delete", "orders", "-s", "a:1"],
         ["-s", "", "dev", "purge"],
     ],

@@ -122,7 +122,7 @@ async def test_pretty_output_is_easy_to_read(cluster: FakeCluster) -> None:
     [
         (("produce", "one", "v", "-i", "f"), "--input: cannot be combined with VALUE"),
         (("produce", "one", "--count", "3"), "--count: needs a VALUE"),
-        (("produce", "one", "-D", ""), "--delimiter: expected at least one byte"),
+        (("produce", "one", "-D", ""), "--delimiter: the value is empty"),
         (("produce", "one", "-D", r"\q"), r"--delimiter: unknown escape \q"),
         (("produce", "one", "-J", "-K", "="), "--key-delimiter: cannot be combined with --format or -J"),
         (("consume", "one", "--key", "("), "--key: '(' is not a regular expression"),
