@@ -10,6 +10,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from quorumlog.proto.grpc_names import split_address
+
 _PIECE_BYTES: Final = 1 << 20
 _SYNC_BYTES: Final = 64 << 20  # as often as a segment ends
 
@@ -28,8 +30,7 @@ async def copy_s(
 
 
 def _send(files: Iterable[Path], address: str, hello: bytes) -> None:
-    host, _, port = address.rpartition(":")
-    with socket.create_connection((host, int(port))) as connection:
+    with socket.create_connection(split_address(address)) as connection:
         connection.sendall(hello)
         for path in files:
             with path.open("rb") as file:

@@ -12,7 +12,7 @@ The lowest layer: it imports nothing of ours, does no I/O and keeps no state.
     batch.py       records <-> batch bytes: codecs, checksums, limits
     checksum.py    crc32c and its mask
     units.py       human-readable durations and sizes
-    text.py        decoding of users' text files
+    text.py        users' text files, and TOML
     permissions.py the fix for a file that this process may not read
 
 Generated modules are committed; `make generate` writes them and `make check` fails when they are stale.

@@ -17,12 +17,28 @@ from typing import Any, Final
 from urllib.parse import quote
 
 AUTHORITY: Final = "grpc.default_authority"
+_PORT_MAX: Final = 65535
 
 
 def split_address(address: str) -> tuple[str, int]:
-    """Return the host and the port of "host:port" or "[::1]:port"."""
-    host, _, port = address.rpartition(":")
+    """Return the host and the port of "host:port" or "[::1]:port". Raises ValueError."""
+    host, colon, port = address.rpartition(":")
+    if not (colon and port.isascii() and port.isdigit() and int(port) <= _PORT_MAX):
+        raise ValueError(f"expected host:port, got {address!r}")
     return host.strip("[]"), int(port)
+
+
+def host_of(address: str) -> str:
+    """Return the host of an address, or "" if it is not "host:port", like that of a listener that is off."""
+    try:
+        return split_address(address)[0]
+    except ValueError:
+        return ""
+
+
+def join_address(host: str, port: int) -> str:
+    """Return "host:port", with an IPv6 host in brackets."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def is_ip(host: str) -> bool:

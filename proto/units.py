@@ -52,6 +52,22 @@ def size_bytes(text: str) -> int:
     return size
 
 
+def exact_duration(duration_ms: int) -> str:
+    """Format a duration without rounding, for duration_us(): 7d, 1h30m, 1s500ms."""
+    text = ""
+    for unit, size in (("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)):
+        count, duration_ms = divmod(duration_ms, size)
+        text += f"{count}{unit}" if count else ""
+    return text or "0s"
+
+
+def exact_size(size: int) -> str:
+    """Format a size without rounding, for size_bytes(): 10GB, 4KiB, 1500."""
+    units = {"GiB": 1 << 30, "GB": 10**9, "MiB": 1 << 20, "MB": 10**6, "KiB": 1 << 10, "kB": 1000}
+    exact = (f"{size // each}{unit}" for unit, each in units.items() if size and size % each == 0)
+    return min(exact, key=len, default=str(size))
+
+
 def _parts(pattern: str, text: str, expected: str) -> tuple[str, ...]:
     match = re.fullmatch(pattern, text.strip()) if text.strip() and len(text) <= _LENGTH_MAX else None
     if match is None:

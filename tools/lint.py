@@ -28,6 +28,7 @@ ARGUMENTS: Final = "quorumlog/client/base/arguments.py"
 TOPIC_READ: Final = "node/service/topic_read.py"
 READ_QUOTA: Final = "node/service/read_quota.py"
 THREADS: Final = "node/base/threads.py"
+ADDRESSES: Final = "proto/grpc_names.py"
 SUPPORT: Final = "tests/support"
 WAITING: Final = "tests/support/waiting.py"
 # They check the limits of a request before they parse it.
@@ -253,6 +254,14 @@ def text_matches(name: str, source: str) -> Iterator[str]:
             yield f"{name}:{node.lineno}: decides by an error's text: use a type or a code"
 
 
+def address_parsers(name: str, source: str) -> Iterator[str]:
+    """Yield a message for each place in a file that splits an address at its last colon."""
+    for node in ast.walk(ast.parse(source)) if name != ADDRESSES else ():
+        match node:
+            case ast.Call(ast.Attribute(attr="rpartition" | "rsplit"), [ast.Constant(":"), *_]):
+                yield f"{name}:{node.lineno}: parses an address: use split_address() of {ADDRESSES}"
+
+
 def _matches_text(node: ast.expr) -> bool:
     match node:
         case (
@@ -303,6 +312,7 @@ def main() -> int:
     found = [each for path in paths for each in problems(path.relative_to(ROOT).as_posix(), path.read_text())]
     for path in sorted({*paths, *(ROOT / "quorumlog").rglob("*.py")}):
         found += text_matches(path.relative_to(ROOT).as_posix(), path.read_text())
+        found += address_parsers(path.relative_to(ROOT).as_posix(), path.read_text())
     for path in sorted((ROOT / "node").rglob("*.py")):
         for rule in (
             unbudgeted_conversions,

@@ -20,6 +20,7 @@ from bench.result import Result
 from bench.run import Run, Sides
 from bench.sides import Ours, our_side
 from quorumlog.proto import service_pb2, service_pb2_grpc
+from quorumlog.proto.grpc_names import split_address
 
 _OPERATIONS: Final = ("idle", "list", "kafka-list", "page", "metrics", "transfer", "grow", "delete")
 NAMES: Final = tuple(f"aged-groups-{each}" for each in _OPERATIONS)
@@ -92,7 +93,7 @@ async def _list(address: str, count: int) -> None:
 
 
 async def _kafka_list(address: str, count: int) -> None:
-    host, port = address.rsplit(":", 1)
+    host, port = split_address(address)
     reader, writer = await asyncio.open_connection(host, port)
     with closing(writer):
         writer.write(_KAFKA_LIST_GROUPS)

@@ -23,6 +23,7 @@ from bench.sides import Ours
 from quorumlog.node.kafka.codec.schema import message_class
 from quorumlog.node.kafka.codec.writer import encode
 from quorumlog.proto.checksum import crc32c
+from quorumlog.proto.grpc_names import split_address
 from quorumlog.proto.kafka import records
 
 _PAYLOAD = bytes(100)
@@ -88,8 +89,8 @@ class _RawProducer:
     """Sends one request at a time. It has no timers, and encodes and decodes outside the measured time."""
 
     def __init__(self, address: str, topic: str, name: str | None = None) -> None:
-        host, _, port = address.rpartition(":")
-        self._socket = socket.create_connection((host, int(port)), 60)
+        host, port = split_address(address)
+        self._socket = socket.create_connection((host, port), 60)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._stream = self._socket.makefile("rb")
         self._topic, self._name, self._sequence = topic, name, 0

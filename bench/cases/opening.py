@@ -17,6 +17,7 @@ from bench.sides import Ours, log_stub
 from quorumlog.client.producer.producer import AsyncProducer
 from quorumlog.local.process import NodeProcess
 from quorumlog.proto import service_pb2
+from quorumlog.proto.grpc_names import split_address
 
 _GIB = 1 << 30
 _SPARE_BYTES = 10 * _GIB  # left free for other programs
@@ -147,9 +148,9 @@ class Opening:
                 await asyncio.sleep(_LOOK_AGAIN_S)
 
     async def _is_answered(self, request: service_pb2.FetchRequest) -> bool:
-        host, _, port = self._node.client_address.rpartition(":")
+        host, port = split_address(self._node.client_address)
         try:
-            _, writer = await asyncio.open_connection(host, int(port))
+            _, writer = await asyncio.open_connection(host, port)
             writer.close()
             async with grpc.aio.insecure_channel(self._node.client_address) as channel:
                 answer = await log_stub(channel).Fetch(request)

@@ -27,6 +27,7 @@ import uvloop
 
 from bench.load.worker import Work, serve
 from quorumlog.client import AsyncClient
+from quorumlog.proto.grpc_names import split_address
 
 _VALUE: Final = re.compile(rb'"value":"(\d+) ([\d.]+) ')
 _CHUNK_HEAD: Final = re.compile(rb"\r\n[0-9a-f]+\r\n")  # it can be in the middle of an event
@@ -76,8 +77,8 @@ def wrong_streams(streams: Sequence[Stream], count: int, *, keyed: bool) -> list
 
 
 async def _open(job: dict[str, Any], number: int, stack: ExitStack) -> Stream:
-    host, _, port = job["address"].rpartition(":")
-    transport, stream = await asyncio.get_running_loop().create_connection(Stream, host, int(port))
+    host, port = split_address(job["address"])
+    transport, stream = await asyncio.get_running_loop().create_connection(Stream, host, port)
     stack.callback(transport.close)
     target = f"/v1/topics/{job['topic']}/records?from_end=true" + (f"&key={number}" if job["keyed"] else "")
     head = f"GET {target} HTTP/1.1\r\nHost: {job['address']}\r\nAccept: text/event-stream\r\n\r\n"

@@ -13,6 +13,7 @@ import hpack
 
 from bench.load.h2load import MESSAGE_PREFIX, Rpc
 from quorumlog.proto import service_pb2
+from quorumlog.proto.grpc_names import split_address
 from quorumlog.proto.methods import Method
 from quorumlog.proto.wire.frames import CALL_HEADER, HEADER, VERSION, Kind, Splitter
 
@@ -118,11 +119,11 @@ class StreamWriter(RawWriter):
 async def writing(kind: Callable[[Rpc], RawWriter], rpc: Rpc, count: int) -> AsyncIterator[list[RawWriter]]:
     """Run `count` writers until the block ends."""
     loop = asyncio.get_running_loop()
-    host, _, port = rpc.address.rpartition(":")
+    host, port = split_address(rpc.address)
     writers: list[RawWriter] = []
     try:
         for _ in range(count):
-            transport, writer = await loop.create_connection(lambda: kind(rpc), host, int(port))
+            transport, writer = await loop.create_connection(lambda: kind(rpc), host, port)
             transport.pause_reading()  # the load begins once all are connected
             writers.append(writer)
         for writer in writers:

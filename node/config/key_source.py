@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import ClassVar, Final, TypeAlias
 
 from quorumlog.proto.tasks import spawn
-from quorumlog.proto.text import BadText, utf8_of
+from quorumlog.proto.text import BadText, text_of
 from quorumlog.storage.format.keyring import BadKeys, Keyring
 
 COMMAND_S_MAX: Final = 30.0
@@ -92,7 +92,7 @@ def _parse(content: bytes) -> Keyring:
     if len(content) > _TEXT_BYTES_MAX:
         raise BadKeys(f"expected at most {_TEXT_BYTES_MAX} bytes of keys")
     try:
-        keyring = Keyring.from_text(utf8_of(content).decode(errors="replace"))
+        keyring = Keyring.from_text(text_of(content))
     except BadText as error:
         raise BadKeys(str(error)) from None
     if not keyring.ids:

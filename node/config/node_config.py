@@ -10,6 +10,7 @@ from __future__ import annotations
 import argparse
 import difflib
 import hashlib
+import json
 import logging
 import os
 import stat
@@ -30,7 +31,7 @@ from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC
 from quorumlog.proto.extras import MissingExtra, require
 from quorumlog.proto.permissions import how_to_allow_reading
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
-from quorumlog.proto.text import BadText, read_path, toml_of
+from quorumlog.proto.text import BadText, read_path, toml_of, toml_setting
 
 CLUSTER_ID_BYTES = 16
 
@@ -287,7 +288,7 @@ def effective(given: Mapping[str, RawSetting]) -> str:
         if entry is None:
             lines.append(f"# {setting.key} is not set")
         else:
-            lines.append(f"{setting.key} = {_toml(entry.value)}  # {entry.source}")
+            lines.append(f"{toml_setting(setting.key, entry.value)}  # {entry.source}")
     return "\n".join(lines)
 
 
@@ -377,19 +378,8 @@ def _shown(given: Mapping[str, RawSetting], setting: Setting) -> ShownSetting:
     entry = _visible_entry(given, setting)
     if entry is None:
         return ShownSetting(setting.key, "", "", setting.help)
-    text = entry.value if isinstance(entry.value, str) else _toml(entry.value)
+    text = entry.value if isinstance(entry.value, str) else json.dumps(entry.value, ensure_ascii=False)
     return ShownSetting(setting.key, text, entry.source, setting.help)
-
-
-def _toml(value: object) -> str:
-    if isinstance(value, list):
-        return "[" + ", ".join(_toml(item) for item in value) + "]"
-    if isinstance(value, bool):
-        return str(value).lower()
-    if isinstance(value, (int, float)):
-        return str(value)
-    escaped = str(value).replace("\\", "\\\\").replace('"', '\\"')
-    return f'"{escaped}"'
 
 
 class _Builder:

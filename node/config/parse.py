@@ -7,15 +7,14 @@ or raises BadValue, which says what was expected.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from ipaddress import ip_address
 from string import digits
 from typing import Final
 
+from quorumlog.proto.grpc_names import join_address, split_address
 from quorumlog.proto.units import DURATION, SIZE, duration_us, size_bytes
-
-_DURATION_UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 
 # A node's name appears in file names, metrics and peer messages, so it must be short and plain.
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
@@ -52,8 +51,7 @@ class Address:
     port: int
 
     def __str__(self) -> str:
-        host = f"[{self.host}]" if ":" in self.host else self.host
-        return f"{host}:{self.port}"
+        return join_address(self.host, self.port)
 
     @property
     def is_wildcard(self) -> bool:
@@ -97,23 +95,6 @@ def parse_size(value: object) -> int:
         raise BadValue(SIZE) from None
 
 
-def duration_text(duration_ms: int) -> str:
-    """Format milliseconds for parse_duration(), in the largest unit that divides them."""
-    return _in_largest_unit(duration_ms, _DURATION_UNITS_MS)
-
-
-def size_text(size: int) -> str:
-    """Format bytes for parse_size(), in the largest binary unit that divides them."""
-    return _in_largest_unit(size, {"B": 1, "KiB": 2**10, "MiB": 2**20, "GiB": 2**30})
-
-
-def _in_largest_unit(amount: int, units: Mapping[str, int]) -> str:
-    """Format a number in the largest unit that divides it. `units` are in ascending order."""
-    fitting = [unit for unit, size in units.items() if amount and amount % size == 0]
-    unit = fitting[-1] if fitting else next(iter(units))
-    return f"{amount // units[unit]}{unit}"
-
-
 def parse_count(value: object) -> int:
     """Parse a non-negative integer."""
     if isinstance(value, str) and value.strip().isascii() and value.strip().isdigit():
@@ -153,14 +134,13 @@ def parse_address(value: object) -> Address:
     expected = "an address such as 127.0.0.1:9650 or [::1]:9650"
     if not isinstance(value, str) or not value.isprintable() or " " in value:
         raise BadValue(expected)
-    host, colon, port = value.rpartition(":")
-    if host.startswith("[") and host.endswith("]"):
-        host = host[1:-1]
-    elif ":" in host:
+    try:
+        host, port = split_address(value)
+    except ValueError:
+        raise BadValue(expected) from None
+    if ":" in host and not value.startswith(f"[{host}]"):
         raise BadValue("an IPv6 address in brackets, such as [::1]:9650")
-    if not colon or not (port.isascii() and port.isdigit()) or int(port) > 65535:
-        raise BadValue(expected)
-    return Address(host, int(port))
+    return Address(host, port)
 
 
 def parse_addresses(value: object) -> tuple[Address, ...]:
@@ -265,11 +245,14 @@ def parse_peers(value: object) -> PeerNames | dict[str, Address]:
 
 
 def _parse_names(text: str) -> PeerNames:
-    host, _, port = text.removeprefix(SCHEME).rpartition(":")
-    if not port.isascii() or not port.isdigit() or not 0 < int(port) <= 65535:
+    try:
+        host, port = split_address(text.removeprefix(SCHEME))
+    except ValueError:
+        raise BadValue(_EXPECTED) from None
+    if port == 0:
         raise BadValue(_EXPECTED)
     if _DOMAIN.fullmatch(host):
-        return PeerNames(None, tuple(map(str, range(_PODS))), host, int(port))
+        return PeerNames(None, tuple(map(str, range(_PODS))), host, port)
     match = _RANGE.fullmatch(host)
     if match is None:
         raise BadValue(_EXPECTED)
@@ -277,4 +260,4 @@ def _parse_names(text: str) -> PeerNames:
     if not 0 <= int(last) - int(first) < _MEMBERS_MAX:
         raise BadValue(f"an ascending range of at most {_MEMBERS_MAX} members, such as n{{1..3}}")
     numbers = (str(number).zfill(len(first)) for number in range(int(first), int(last) + 1))
-    return PeerNames(stem, tuple(numbers), domain, int(port))
+    return PeerNames(stem, tuple(numbers), domain, port)

@@ -29,6 +29,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.external import ExternalView
 from quorumlog.node.requests.response_budget import ResponseBudget
 from quorumlog.node.requests.runner import AcceptCounts, CallRunner
+from quorumlog.proto.grpc_names import host_of, split_address
 from quorumlog.proto.methods import Method
 from quorumlog.proto.tasks import NodeDuty
 from quorumlog.raft.base.supervisor import Kept
@@ -177,10 +178,9 @@ def close_connection(peer: str, port: int) -> None:
     of each, because another thread may close a descriptor and reuse its number.
     """
     kind, _, address = unquote(peer).partition(":")
-    host, _, peer_port = address.rpartition(":")
-    if kind not in ("ipv4", "ipv6") or not peer_port.isdecimal():
+    if kind not in ("ipv4", "ipv6") or not host_of(address):
         return
-    wanted = host.strip("[]"), int(peer_port)
+    wanted = split_address(address)
     descriptors = open_descriptors()
     if not descriptors:
         logger.error("cannot disconnect slow clients: this system does not list open file descriptors")

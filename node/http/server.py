@@ -30,6 +30,7 @@ from quorumlog.node.sockets import (
     limit_receive_buffers,
     peer_name,
 )
+from quorumlog.proto.grpc_names import split_address
 from quorumlog.raft.network.acceptor import Acceptor
 
 if TYPE_CHECKING:
@@ -305,7 +306,7 @@ class HttpServer:
             address = await self._acceptor.start(self._listen.host, self._listen.port)
         except OSError as error:
             raise OSError(f"http.listen: {self._listen} cannot be bound: {error}") from error
-        return self._listen.with_port(int(address.rpartition(":")[2]))
+        return self._listen.with_port(split_address(address)[1])
 
     async def stop(self, grace_s: float) -> None:
         """Stop accepting connections, wait up to `grace_s` for responses in flight, then close everything."""

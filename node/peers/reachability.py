@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
 from quorumlog.node.config.parse import Address
+from quorumlog.proto.grpc_names import split_address
 
 logger = logging.getLogger(__name__)
 
@@ -55,13 +56,13 @@ async def watch_names(
 
 async def why_unreachable(address: str, timeout_s: float) -> str:
     """Return why a peer address is unreachable within the timeout; empty if it is reachable."""
-    host, _, port = address.rpartition(":")
+    host, port = split_address(address)
     why = "no response"
     try:
         async with asyncio.timeout(timeout_s):
             while True:
                 try:
-                    _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
+                    _, writer = await asyncio.open_connection(host, port)
                 except OSError as error:
                     why = error.strerror or str(error)
                     await asyncio.sleep(_REDIAL_S)

@@ -16,6 +16,7 @@ from google.protobuf.message import Message
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.requests.call import Call, Handler, StreamCall
 from quorumlog.proto import service_pb2
+from quorumlog.proto.grpc_names import host_of
 from quorumlog.proto.methods import Method
 from quorumlog.raft.consensus import Consensus
 
@@ -77,8 +78,8 @@ class ExternalView:
         for node in (each for each in status.nodes if each.external_address):
             node.client_address = node.external_address
             node.wire_address = self._consensus.listeners_of(node.node_id).get("wire.external", "")
-            host = node.external_address.rpartition(":")[0]
-            if kafka := [each for each in node.kafka_addresses if each.rpartition(":")[0] == host]:
+            host = host_of(node.external_address)
+            if kafka := [each for each in node.kafka_addresses if host_of(each) == host]:
                 node.kafka_addresses[:] = kafka
         return status.SerializeToString()
 

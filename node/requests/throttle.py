@@ -20,6 +20,7 @@ from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.settings import Quota
 from quorumlog.node.requests.quota_account import BURST_S, QuotaAccount, Ticket
+from quorumlog.proto.grpc_names import host_of, split_address
 from quorumlog.proto.identity import AUDITOR
 from quorumlog.proto.protocol import RETRY_AFTER_MS
 from quorumlog.proto.reason import Reason
@@ -251,7 +252,9 @@ def lowest_limit(quotas: Iterable[Quota], owner: str, kind: str) -> tuple[int, s
 
 def _client(owner: str) -> str:
     """Return the key that a quota is charged to: the client's name, or its address without the port."""
-    return owner.rpartition(":")[0] if owner.startswith(("ipv4:", "ipv6:")) else owner
+    if owner.startswith(("ipv4:", "ipv6:")) and host_of(owner):
+        return owner.removesuffix(f":{split_address(owner)[1]}")
+    return owner
 
 
 def _now_s() -> float:

@@ -29,6 +29,7 @@ from quorumlog.node.logs.audit import audit
 from quorumlog.node.security.access import Principal
 from quorumlog.node.security.grants import Grants
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.grpc_names import host_of
 from quorumlog.proto.identity import Identity
 from quorumlog.proto.login import scram
 from quorumlog.proto.login.authorization import credentials_in
@@ -104,7 +105,7 @@ def _limits(peer: str, user: str) -> dict[str, Limit]:
 
 def _source(peer: str) -> str:
     """Return the key by which a peer's logins are rate-limited: its IPv4 address, or its IPv6 /64 prefix."""
-    host = unquote(peer).partition(":")[2].rpartition(":")[0].strip("[]")
+    host = host_of(unquote(peer).partition(":")[2])
     try:
         address = ipaddress.IPv6Address(host)
     except ValueError:

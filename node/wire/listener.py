@@ -17,6 +17,7 @@ from quorumlog.node.security.access import Principal
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.sockets import TcpListener
 from quorumlog.node.wire.connection import NodeConnection
+from quorumlog.proto.grpc_names import split_address
 from quorumlog.proto.reason import Reason
 
 if TYPE_CHECKING:
@@ -53,7 +54,7 @@ class WireListener(TcpListener[NodeConnection]):
     async def start(self) -> None:
         """Bind the port, and publish its address before a client can ask for it."""
         self.address = await self._listen(self._endpoint.listen, lambda: NodeConnection(self))
-        advertised, port = self._endpoint.advertised, int(self.address.rpartition(":")[2])
+        advertised, port = self._endpoint.advertised, split_address(self.address)[1]
         self._statuses.wire_address = str(advertised if advertised.port else advertised.with_port(port))
         if self._external is not None:
             await self._listen(

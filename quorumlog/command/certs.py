@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
+import tomli_w
 
 from quorumlog.command.shell.common_options import OUTPUT
 from quorumlog.command.shell.completions import complete_directories
@@ -101,12 +102,8 @@ def node(options: Options) -> int:
     _say(options, made)
     if options.output in ("text", "wide"):
         print_info(f"\nadd to the configuration of node {options.node_id} of cluster {authority.cluster}:\n")
-        print(
-            "[tls]\n"
-            f'certificate = "{made.certificate.absolute()}"\n'
-            f'key = "{made.key.absolute()}"\n'
-            f'authority = "{authority.certificate_file.absolute()}"'
-        )
+        files = {"certificate": made.certificate, "key": made.key, "authority": authority.certificate_file}
+        print(tomli_w.dumps({"tls": {name: str(path.absolute()) for name, path in files.items()}}), end="")
     return 0
 
 

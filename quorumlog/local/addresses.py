@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from quorumlog.proto.grpc_names import split_address
 from quorumlog.proto.protocol import CLIENT_PORT
 
 PORTS_BETWEEN_NODES = 10
@@ -57,9 +58,7 @@ def usual_or_free_addresses(nodes: int, first_port: int = CLIENT_PORT) -> list[A
     """Return the default addresses, or free ones if any default port is in use."""
     usual = usual_addresses(nodes, first_port)
     ports = [
-        int(each.rpartition(":")[2])
-        for node in usual
-        for each in (node.client, node.peer, node.http, node.wire)
+        split_address(each)[1] for node in usual for each in (node.client, node.peer, node.http, node.wire)
     ]
     return usual if all(map(_is_free, ports)) else free_addresses(nodes)
 

@@ -14,6 +14,7 @@ from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.local.addresses import Addresses
 from quorumlog.proto.child import python_child
 from quorumlog.proto.extras import require
+from quorumlog.proto.text import toml_setting
 
 STOP_TIMEOUT_S = 15.0
 _LOG_LINES_SHOWN = 15
@@ -111,7 +112,7 @@ class NodeProcess:
         """Write the configuration file: the node's own settings, plus `settings` by dotted key."""
         merged = {**self.own_settings(), **settings}
         lines = [f"# Start this node alone with: quorumlog serve --config {self.config}"]
-        lines += [f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in merged.items()]
+        lines += [toml_setting(key, value) for key, value in merged.items()]
         self.config.write_text("\n".join(lines) + "\n", "utf-8")
 
     def start(self) -> None:

@@ -13,6 +13,7 @@ from typing import Final
 
 from quorumlog.client import QuorumlogError, Tls
 from quorumlog.local.observer import SETTLED_S
+from quorumlog.proto.grpc_names import split_address
 from quorumlog.testing.cluster import LocalCluster
 from quorumlog.testing.relay import ssl_context
 
@@ -71,8 +72,8 @@ def _remove_members(address: str, tls: Tls | None, group: str) -> None:
 
     Static members do not leave on close. The requests are encoded here to avoid depending on a Kafka client.
     """
-    host, _, port = address.rpartition(":")
-    connection = socket.create_connection((host, int(port)), SETTLED_S)
+    host, port = split_address(address)
+    connection = socket.create_connection((host, port), SETTLED_S)
     if tls is not None:
         connection = ssl_context(tls, ssl.PROTOCOL_TLS_CLIENT).wrap_socket(connection, server_hostname=host)
     with connection, connection.makefile("rb") as stream:

@@ -30,6 +30,7 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 from quorumlog.client import Tls
+from quorumlog.proto.grpc_names import split_address
 from quorumlog.proto.peer_pb2 import PeerMessage
 
 _PREFIX: Final = struct.Struct("<III")
@@ -107,7 +108,7 @@ class Relay:
 
         With `dialler`, all connections count as coming from that name, and may speak any protocol.
         """
-        host, _, port = listen.rpartition(":")
+        host, port = split_address(listen)
 
         async def accepted(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             task = asyncio.current_task()
@@ -124,7 +125,7 @@ class Relay:
                 writer.transport.abort()
 
         context = ssl_context(self.tls[node], ssl.PROTOCOL_TLS_SERVER) if self.tls else None
-        server = await asyncio.start_server(accepted, host, int(port), limit=_CHUNK_BYTES, ssl=context)
+        server = await asyncio.start_server(accepted, host, port, limit=_CHUNK_BYTES, ssl=context)
         self._servers.append(server)
         return f"{host}:{server.sockets[0].getsockname()[1]}"
 
@@ -157,10 +158,10 @@ class Relay:
         await self._released((dialler, dialled))  # a dropped SYN: no connection before the hold ends
         if reader.at_eof():  # the dialler has given up meanwhile
             return
-        host, _, port = target.rpartition(":")
+        host, port = split_address(target)
         try:
             node_reader, node_writer = await asyncio.open_connection(
-                host, int(port), limit=_CHUNK_BYTES, ssl=context
+                host, port, limit=_CHUNK_BYTES, ssl=context
             )
         except OSError:
             await self._close_when_noticed((dialled, dialler), reader, writer)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 
 from opentelemetry.trace import Span, SpanContext, Status, StatusCode, use_span
 
@@ -11,6 +11,7 @@ from quorumlog.client.base.arguments import Headers
 from quorumlog.client.base.errors import Attempt
 from quorumlog.client.base.metadata import BatchMetadata
 from quorumlog.client.tracing.carrier import contexts_in, fields_of, headers_of, is_same, trace_in
+from quorumlog.proto.grpc_names import split_address
 from quorumlog.proto.service_pb2 import BatchTrace
 
 
@@ -48,10 +49,10 @@ class SendSpan:
 
     def answered(self, address: str) -> None:
         """Record the address of the node that responded."""
-        host, _, port = address.rpartition(":")
-        self._span.set_attribute("server.address", host.strip("[]"))
-        if port.isdecimal():
-            self._span.set_attribute("server.port", int(port))
+        with suppress(ValueError):  # tracing must not fail a write
+            host, port = split_address(address)
+            self._span.set_attribute("server.address", host)
+            self._span.set_attribute("server.port", port)
 
     def end(self, count: int, result: BatchMetadata | None, error: BaseException | None) -> None:
         """End the span with the batch's outcome."""

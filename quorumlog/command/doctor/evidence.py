@@ -20,6 +20,7 @@ from quorumlog.command.doctor.checkup import Clock, Evidence, HttpProbe, Probe, 
 from quorumlog.command.shell.connection import Destination
 from quorumlog.command.shell.node_http import METRICS_BYTES, get
 from quorumlog.proto import service_pb2
+from quorumlog.proto.grpc_names import host_of, join_address, split_address
 
 _ANSWER_S = 3.0  # including the connection
 # gRPC gives its first attempt to connect 100 ms: a node that has just got another certificate takes longer.
@@ -88,8 +89,7 @@ async def _as_seen_from_here(link: Link, node: NodeStatus, probes: Iterable[Prob
     listen = settings.get("http.listen", "")
     if not listen or is_loopback(listen):
         return node
-    host, port = node.client_address.rpartition(":")[0], listen.rpartition(":")[2]
-    return replace(node, http_address=f"{host}:{port}")
+    return replace(node, http_address=join_address(host_of(node.client_address), split_address(listen)[1]))
 
 
 async def _settings(link: Link, probes: Iterable[Probe]) -> dict[str, str]:

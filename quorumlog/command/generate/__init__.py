@@ -4,7 +4,6 @@ alerts.py         the alerting and recording rules, and their file for Prometheu
 scraping.py       the configuration of Prometheus for one cluster
 dashboards.py     the dashboards
 panels.py         Grafana's JSON for panels and variables
-yaml_text.py      a small YAML writer
 
 `deploy/prometheus` and `deploy/grafana` hold the results; `make check` compares them.
 """

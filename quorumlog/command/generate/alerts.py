@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
-from quorumlog.command.generate.yaml_text import Value, to_yaml
+from quorumlog.command.terminal.output import as_yaml
 
 # critical: writes fail, or records are in danger. warning: action is needed soon. info: not urgent.
 Severity: TypeAlias = Literal["critical", "warning", "info"]
@@ -398,16 +398,16 @@ def rule_file(runbooks: str = "", faster: int = 1, cluster: str = "") -> str:
     durations are divided by `faster`, for testing the alerts. With `cluster`, the rules select only the
     series with that label, so that each cluster can bring its own copy to one Prometheus.
     """
-    recordings: list[Value] = [
+    recordings: list[object] = [
         {"record": each.record, "expr": _adapted(each.expr, faster, cluster)} for each in RECORDINGS
     ]
-    groups: dict[str, list[Value]] = {
+    groups: dict[str, list[object]] = {
         "quorumlog.recorded": recordings,
         "quorumlog.cluster": list(_rules(CLUSTER_ALERTS, runbooks, faster, cluster)),
         "quorumlog.hosts": list(_rules(HOST_ALERTS, runbooks, faster, cluster)),
         "quorumlog.work": list(_rules(WORK_ALERTS, runbooks, faster, cluster)),
     }
-    return _HEAD + to_yaml({"groups": [{"name": name, "rules": rules} for name, rules in groups.items()]})
+    return _HEAD + as_yaml({"groups": [{"name": name, "rules": rules} for name, rules in groups.items()]})
 
 
 def anchor_of(alert: Alert) -> str:
@@ -417,9 +417,9 @@ def anchor_of(alert: Alert) -> str:
 
 def _rules(
     alerts: Iterable[Alert], runbooks: str, faster: int, cluster: str
-) -> Iterable[Mapping[str, Value]]:
+) -> Iterable[Mapping[str, object]]:
     for alert in alerts:
-        rule: dict[str, Value] = {"alert": alert.name, "expr": _adapted(alert.expr, faster, cluster)}
+        rule: dict[str, object] = {"alert": alert.name, "expr": _adapted(alert.expr, faster, cluster)}
         if alert.wait:
             rule["for"] = _shorter(alert.wait, faster)
         rule["labels"] = {"severity": alert.severity}

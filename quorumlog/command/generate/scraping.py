@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorumlog.command.generate.alerts import JOB
-from quorumlog.command.generate.yaml_text import Value, to_yaml
+from quorumlog.command.terminal.output import as_yaml
 
 NAME: Final = "prometheus.yml"
 
@@ -38,14 +38,14 @@ class Scraping:
 
 def prometheus_file(scraping: Scraping) -> str:
     """Return the content of a prometheus.yml that scrapes the cluster's nodes."""
-    config: dict[str, Value] = {
+    config: dict[str, object] = {
         "global": {"scrape_interval": scraping.interval, "evaluation_interval": scraping.interval},
         "rule_files": ["*.rules.yml"],  # beside this file
     }
     if scraping.alertmanager:
-        targets: Value = [{"targets": [scraping.alertmanager]}]
+        targets: object = [{"targets": [scraping.alertmanager]}]
         config["alerting"] = {"alertmanagers": [{"static_configs": targets}]}
-    job: dict[str, Value] = {"job_name": JOB}
+    job: dict[str, object] = {"job_name": JOB}
     if scraping.tls is not None:
         job["scheme"] = "https"
         job["tls_config"] = {
@@ -58,4 +58,4 @@ def prometheus_file(scraping: Scraping) -> str:
         for node_id, address in scraping.nodes.items()
     ]
     config["scrape_configs"] = [job]
-    return _HEAD + to_yaml(config)
+    return _HEAD + as_yaml(config)

@@ -21,7 +21,6 @@ from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.numbers import seconds
 from quorumlog.command.shell.parser import Group, OneOf, Options, command
 from quorumlog.command.terminal.output import (
-    exact_duration,
     pluralize,
     print_info,
     print_result,
@@ -30,6 +29,7 @@ from quorumlog.command.terminal.output import (
     print_table,
 )
 from quorumlog.proto.delays import PREFIX
+from quorumlog.proto.units import exact_duration
 
 if TYPE_CHECKING:
     from quorumlog.client.admin.describe_groups import Group as ConsumerGroup

@@ -17,7 +17,6 @@ from quorumlog.command.shell.exact_json import dumps, loads
 from quorumlog.command.shell.numbers import seconds
 from quorumlog.command.shell.parser import OneOf, Options, command
 from quorumlog.command.terminal.output import (
-    exact_duration,
     format_duration,
     pluralize,
     print_info,
@@ -28,6 +27,7 @@ from quorumlog.command.terminal.output import (
 from quorumlog.command.terminal.progress import activity
 from quorumlog.command.terminal.record_json import record_json
 from quorumlog.proto.delays import PREFIX
+from quorumlog.proto.units import exact_duration
 
 if TYPE_CHECKING:
     from quorumlog.client.admin.describe_groups import Group

@@ -1,1 +1,4 @@
-"""`quorumlog produce`: line_producer.py reads and sends; lines.py splits; line_parser.py parses."""
+"""`quorumlog produce`: sends the lines of files or stdin as records.
+
+line_producer.py reads and sends, text_stream.py decodes, lines.py splits, and line_parser.py parses.
+"""

@@ -16,13 +16,13 @@ from quorumlog.client.producer.outgoing import ProducerRecord
 from quorumlog.command.produce.csv_format import CsvFormat
 from quorumlog.command.produce.key_field import key_field_in
 from quorumlog.command.produce.lines import LineSplitter
+from quorumlog.command.produce.text_stream import TextStream
 from quorumlog.command.shell.exact_json import Number, dumps, loads
 from quorumlog.command.shell.ignored_options import given, warn_ignored
 from quorumlog.command.shell.parser import Options
 from quorumlog.command.shell.templates import Field, Part, parse_escapes, parse_template
 from quorumlog.command.terminal.output import print_stderr
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
-from quorumlog.proto.text import TextStream
 
 # A record's old position does not determine its new one; "timestamp" only repeats timestamp_ms.
 _IGNORED = {"topic", "partition", "offset", "append_time_ms", "timestamp"}

@@ -6,6 +6,8 @@ import http.client
 import ssl
 from typing import TYPE_CHECKING, Final
 
+from quorumlog.proto.grpc_names import split_address
+
 if TYPE_CHECKING:
     from quorumlog.client.connection.tls import Tls
 
@@ -15,16 +17,15 @@ METRICS_BYTES: Final = 16 << 20  # the most that is read of /metrics
 
 def get(address: str, path: str, tls: Tls | None, most: int) -> tuple[int, str]:
     """Return the status code and up to `most` bytes of the body. Raises OSError."""
-    host, _, port = address.rpartition(":")
-    host = host.strip("[]")
+    host, port = split_address(address)
     if tls is None:
-        connection = http.client.HTTPConnection(host, int(port), timeout=TIMEOUT_S)
+        connection = http.client.HTTPConnection(host, port, timeout=TIMEOUT_S)
     else:
         context = ssl.create_default_context(cafile=tls.ca)
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the authority may be an intermediate
         if tls.cert:
             context.load_cert_chain(tls.cert, tls.key)
-        connection = http.client.HTTPSConnection(host, int(port), timeout=TIMEOUT_S, context=context)
+        connection = http.client.HTTPSConnection(host, port, timeout=TIMEOUT_S, context=context)
     try:
         connection.request("GET", path)
         response = connection.getresponse()

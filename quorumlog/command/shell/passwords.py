@@ -7,7 +7,7 @@ import sys
 from typing import BinaryIO
 
 from quorumlog.client.base.errors import UnknownOption
-from quorumlog.proto.text import BadText, TextStream
+from quorumlog.proto.text import BadText, text_of
 
 _LINE_BYTES_MAX = 4096  # longer than any valid one
 
@@ -49,13 +49,7 @@ def _ask(prompt: str) -> str:
 
 
 def _first_line(file: BinaryIO, source: str) -> str:
-    stream, text = TextStream(), b""
     try:
-        while b"\n" not in text and len(text) < _LINE_BYTES_MAX:  # in UTF-16, a line does not end with 0x0A
-            chunk = file.readline(_LINE_BYTES_MAX if not text else 1)
-            text += stream.feed(chunk, final=not chunk)
-            if not chunk:
-                break
+        return text_of(file.readline(_LINE_BYTES_MAX)).partition("\n")[0]
     except BadText as error:
         raise UnknownOption(f"{source}: {error}") from None
-    return text.partition(b"\n")[0].rstrip(b"\r").decode(errors="surrogateescape")

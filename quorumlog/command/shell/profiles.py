@@ -15,15 +15,15 @@ from __future__ import annotations
 import difflib
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import asdict, dataclass, field, fields, replace
 from typing import Any
+
+import tomli_w
 
 from quorumlog.client.base.errors import UnknownOption
 from quorumlog.proto.text import toml_of
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
-_BARE = re.compile(r"[A-Za-z0-9_-]+")
-_ESCAPED = re.compile(r'["\\\x00-\x1f\x7f]')
 _HEAD = "# Written by `quorumlog profile`, which removes comments.\n"
 
 
@@ -94,12 +94,11 @@ def parse_profiles(saved: bytes) -> Profiles:
 
 def profiles_text(profiles: Profiles) -> str:
     """Serialize the profiles as the content of profiles.toml."""
-    lines = [f"use = {_quoted(profiles.in_use)}"] if profiles.in_use else []
-    for name, profile in profiles.by_name.items():
-        lines += ["", f"[profile.{name if _BARE.fullmatch(name) else _quoted(name)}]"]
-        given = {each.name: getattr(profile, each.name) for each in fields(profile)}
-        lines += [f"{key} = {_literal(value)}" for key, value in given.items() if value is not None]
-    return _HEAD + "\n".join((*lines, ""))
+    tables = {
+        name: {key: value for key, value in asdict(profile).items() if value is not None}
+        for name, profile in profiles.by_name.items()
+    }
+    return _HEAD + tomli_w.dumps(({"use": profiles.in_use} if profiles.in_use else {}) | {"profile": tables})
 
 
 def _profile(name: str, table: Any) -> Profile:
@@ -113,15 +112,3 @@ def _profile(name: str, table: Any) -> Profile:
         if not isinstance(value, kind):
             raise ValueError(f"profile.{name}.{key}: expected {expected}, got {value!r}")
     return Profile(**table)
-
-
-def _literal(value: str | bool) -> str:
-    return _quoted(value) if isinstance(value, str) else str(value).lower()
-
-
-def _quoted(text: str) -> str:
-    return '"' + _ESCAPED.sub(lambda match: _escaped(match[0]), text) + '"'
-
-
-def _escaped(character: str) -> str:
-    return f"\\{character}" if character in '"\\' else f"\\u{ord(character):04x}"

@@ -41,13 +41,21 @@ def print_structured(value: Any, output: str) -> bool:
 
 def print_yaml(value: Any) -> None:
     """Print a value, dataclasses included, as a YAML document; several form a stream."""
+    print_result(f"---\n{as_yaml(value)}", end="")
+
+
+def as_yaml(value: Any) -> str:
+    """Return a value, dataclasses included, as YAML. Needs the extra `cli`."""
     import yaml
 
-    plain = json.loads(json.dumps(value, default=_plain))
-    text = yaml.safe_dump(
-        plain, sort_keys=False, allow_unicode=True, default_flow_style=False, explicit_start=True
-    )
-    print_result(text, end="")
+    class Dumper(yaml.SafeDumper):
+        """Writes text of several lines as a block, which keeps the expressions of alerts readable."""
+
+        def represent_scalar(self, tag: str, value: Any, style: str | None = None) -> yaml.ScalarNode:
+            return super().represent_scalar(tag, value, "|" if "\n" in value else style)
+
+    plain = json.loads(as_json(value))
+    return yaml.dump(plain, Dumper=Dumper, sort_keys=False, allow_unicode=True, width=sys.maxsize)
 
 
 def print_json(value: Any, indent: int | None = None) -> None:
@@ -180,22 +188,6 @@ def format_duration(duration_ms: int) -> str:
         if seconds >= 2 * size:
             return f"{seconds // size} {unit}"
     return f"{seconds} s"
-
-
-def exact_duration(duration_ms: int) -> str:
-    """Format a duration without rounding, in the syntax that options accept: 7d, 1h30m, 1s500ms."""
-    text = ""
-    for unit, size in (("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)):
-        count, duration_ms = divmod(duration_ms, size)
-        text += f"{count}{unit}" if count else ""
-    return text or "0s"
-
-
-def exact_size(size: int) -> str:
-    """Format a size without rounding, in the syntax that options accept: 10GB, 4KiB, 1500."""
-    units = {"GiB": 1 << 30, "GB": 10**9, "MiB": 1 << 20, "MB": 10**6, "KiB": 1 << 10, "kB": 1000}
-    exact = (f"{size // each}{unit}" for unit, each in units.items() if size % each == 0)
-    return min(exact, key=len, default=str(size))
 
 
 def pluralize(count: int, noun: str, plural: str = "") -> str:

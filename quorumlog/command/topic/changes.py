@@ -16,8 +16,6 @@ from quorumlog.command.shell.numbers import MAX_INT32, size, whole
 from quorumlog.command.shell.parser import Options, command
 from quorumlog.command.shell.retention_preview import declined_loss, topic_loss
 from quorumlog.command.terminal.output import (
-    exact_duration,
-    exact_size,
     format_size,
     format_time,
     pluralize,
@@ -27,6 +25,7 @@ from quorumlog.command.terminal.output import (
     print_structured,
     to_local_time,
 )
+from quorumlog.proto.units import exact_duration, exact_size
 
 if TYPE_CHECKING:
     from quorumlog.client.admin.describe import Topic

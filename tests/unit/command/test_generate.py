@@ -4,52 +4,17 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import Any
 
 import pytest
 import yaml
-from hypothesis import given
-from hypothesis import strategies as st
 
 from quorumlog.command.generate.alerts import rule_file
-from quorumlog.command.generate.yaml_text import to_yaml
 from quorumlog.command.main import main
 from tests.support.command.running import run, usage_error
 from tests.support.fake_node import FakeCluster
 from tests.support.node.fixtures import StartNode, start_node
 
 __all__ = ["start_node"]
-
-texts = st.text(max_size=30) | st.sampled_from(
-    [
-        "true",
-        "No",
-        "5m",
-        "12:30",
-        "1e3",
-        "- a",
-        "a: b",
-        "a #b",
-        "{{ x }}",
-        "'",
-        '"',
-        "a\nb",
-        " a\nb",
-        "a\n\nb",
-        "~",
-    ]
-)
-values: st.SearchStrategy[Any] = st.recursive(
-    texts | st.integers() | st.booleans(),
-    lambda inner: st.lists(inner, max_size=4) | st.dictionaries(texts, inner, max_size=4),
-    max_leaves=20,
-)
-
-
-@pytest.mark.slow
-@given(st.dictionaries(texts, values, max_size=4))
-def test_a_yaml_reader_gets_what_was_written(value: dict[str, Any]) -> None:
-    assert yaml.safe_load(to_yaml(value)) == value
 
 
 def test_all_durations_become_shorter() -> None:

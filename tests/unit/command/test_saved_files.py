@@ -4,14 +4,16 @@ import json
 
 import pytest
 
+from quorumlog.client import UnknownOption
 from quorumlog.command.group.offsets import parse_offsets
 from quorumlog.command.produce.csv_format import BadTable, CsvFormat
 from quorumlog.command.produce.line_parser import KeyedJson, LineEnds
+from quorumlog.command.produce.text_stream import TextStream
 from quorumlog.command.shell.exact_json import dumps, loads
 from quorumlog.command.shell.passwords import read_secret
 from quorumlog.command.shell.profiles import parse_profiles
 from quorumlog.node.config import grants
-from quorumlog.proto.text import BadText, TextStream, toml_of
+from quorumlog.proto.text import BadText, toml_of, toml_setting
 from tests.support.command.running import run, usage_error
 from tests.support.node.fixtures import client, node, start_node
 
@@ -43,27 +45,48 @@ def test_chunks_may_end_anywhere(encoding):
     assert b"".join(parts) + stream.feed(b"", final=True) == text.encode()
 
 
-@ENCODINGS
-def test_every_kind_of_file_is_decoded(encoding, tmp_path):
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+def test_every_kind_of_file_may_have_a_bom_and_crlf(encoding, tmp_path):
     file = tmp_path / "file"
-    file.write_bytes(saved("gehĊim\nsecond\n", encoding))
-    assert read_secret(str(file), "--password-file") == "gehĊim"
-    file.write_bytes(saved('[[grant]]\nclients = ["a"]\nroles = ["admin"]\n', encoding))
-    grants.load(file)
-    assert list(parse_profiles(saved('[profile.p]\nservers = "a:1"\n', encoding)).by_name) == ["p"]
-    assert parse_offsets(saved("\nOffset;Topic;Partition\n5; t;0;\n;;\n", encoding)) == {("t", 0): 5}
+
+    def written(text):
+        file.write_text(text, encoding, newline="\r\n")
+        return file
+
+    assert read_secret(str(written("gehĊim\nsecond\n")), "--password-file") == "gehĊim"
+    grants.load(written('[[grant]]\nclients = ["a"]\nroles = ["admin"]\n'))
+    assert list(parse_profiles(written('[profile.p]\nservers = "a:1"\n').read_bytes()).by_name) == ["p"]
+    assert parse_offsets(written("\nOffset;Topic;Partition\n5; t;0;\n;;\n").read_bytes()) == {("t", 0): 5}
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "utf-32", "cp1252"])
+def test_every_kind_of_file_is_refused_in_another_encoding(encoding, tmp_path):
+    file = tmp_path / "file"
+    file.write_text("# Köln\n", encoding)
+    for read in (
+        lambda: read_secret(str(file), "--password-file"),
+        lambda: grants.load(file),
+        lambda: parse_profiles(file.read_bytes()),
+        lambda: parse_offsets(file.read_bytes()),
+    ):
+        with pytest.raises((ValueError, UnknownOption, grants.BadTable), match="as UTF-8"):
+            read()
+
+
+@pytest.mark.parametrize("value", ['a"b\\c\n\x7f😀', ["n1=a:1", "n2=b:1"], True, 1.5])
+def test_a_written_setting_is_read_back(value):
+    assert toml_of(toml_setting("a.b", value).encode()) == {"a": {"b": value}}
 
 
 @pytest.mark.parametrize(
     ("content", "cause"),
     [
         (b"a = " + b"[" * 5000 + b"]" * 5000, "nested"),
-        (b"a." * 200_000 + b"a = 1", "nested"),
         (b"a = 1\n# K\xf6ln", "line 2 is not UTF-8"),
-        ("a = 1".encode("utf-16-le"), "UTF-16 without a BOM"),
-        (b"\xff\xfea", "UTF-16"),
+        ("a = 1".encode("utf-16-le"), "save it as UTF-8"),
+        (b"\xff\xfea", "line 1 is not UTF-8"),
     ],
-    ids=range(5),
+    ids=range(4),
 )
 def test_unreadable_toml_names_the_cause(content, cause):
     with pytest.raises(BadText, match=cause):
@@ -164,13 +187,6 @@ def test_a_bare_cr_ends_a_line_or_is_reported(is_structured, content, text, caps
     stream = LineEnds(is_structured=is_structured)
     assert b"".join(stream.feed(bytes([byte])) for byte in content) + stream.feed(b"", final=True) == text
     assert capsys.readouterr().err.count("warning") == (not is_structured)
-
-
-@pytest.mark.parametrize("character", "\u00a0\u200b\u201c\u2212\ufeff")
-@pytest.mark.parametrize("before", ["# ö\n", 'a = "\\"ö"\n', "a = 'ö'\n", 'a = """\nö"""', "a = '''\nö'''"])
-def test_a_pasted_character_in_toml_is_named_with_its_line(before, character):
-    with pytest.raises(BadText, match=rf"line 3 has U\+{ord(character):04X}"):
-        toml_of(f"{before}\nb ={character}1".encode())
 
 
 def csv_key(names):

@@ -12,10 +12,9 @@ from quorumlog.command.cluster import members
 from quorumlog.command.doctor import checkup, evidence
 from quorumlog.command.group.command import _lag_rows, _lags, _state
 from quorumlog.command.group.queue import _text
-from quorumlog.command.terminal.output import exact_duration, exact_size
 from quorumlog.command.top import view
 from quorumlog.proto.entry_pb2 import Member
-from quorumlog.proto.units import duration_us, size_bytes
+from quorumlog.proto.units import duration_us, exact_duration, exact_size, size_bytes
 from quorumlog.raft.base.status import PeerState
 from tests.support.command.checkup import node as node_status
 from tests.support.command.running import run
