@@ -30,7 +30,7 @@ DATA_GUARDS = {
     "explore/promises": "*",
     "explore/workers": "*",
     "compat/golden": "*",
-    "compat/release": "data upgrade",
+    "compat/release": "upgrade",
     "cluster/chaos": "*",
     "cluster/compose": "compose_guide",
     "cluster/kafka": "exactly_once restore*",

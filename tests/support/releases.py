@@ -1,67 +1,15 @@
-"""Fills, starts and upgrades nodes of earlier releases."""
+"""Starts and upgrades nodes of the last release."""
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterator
-from contextlib import contextmanager
-from dataclasses import replace
 from pathlib import Path
-from subprocess import Popen
-from types import ModuleType
 
 from quorumlog.client import Client, QuorumlogError
-from tests.compat.previous import records, shop
 from tests.compat.previous.build import Build
-from tests.support.nodes import NodeCluster, StartCluster, free_ports
+from tests.support.nodes import NodeCluster, free_ports
 from tests.support.waiting import eventually
 
-SETTINGS = {"log.segment_entries": 8}  # so there are sealed segments and snapshots
-ARCHIVE_LEVEL = 2  # has consumer groups, queues, compaction, archive files and backups
-WRITER = """
-import json, runpy, sys, quorumlog, quorumlog.client
-target, settings, *programs = sys.argv[1:]
-if target.startswith("/"):
-    opened = quorumlog.open(target, settings=json.loads(settings))
-else:
-    opened = quorumlog.client.Client(target, connect_timeout_ms=60_000)
-with opened as client:
-    for program in programs:
-        runpy.run_path(program)["fill"](client)
-    print("written")
-    sys.stdin.read()
-"""
 CLI = ("-m", "quorumlog.command.main")
-
-
-def programs_of(release: Build) -> list[ModuleType]:
-    return [records, shop] if release.level >= ARCHIVE_LEVEL else [records]
-
-
-@contextmanager
-def written(
-    release: Build, target: str, data: Path, settings: dict[str, str] | None = None
-) -> Iterator[Popen[str]]:
-    """Fill a node, or an embedded log. The writer keeps it open until its stdin is closed."""
-    programs = [each.__file__ for each in programs_of(release)]
-    with release.running("-c", WRITER, target, json.dumps(SETTINGS | (settings or {})), *programs) as writer:
-        assert writer.stdout.readline() == "written\n"
-        if release.level >= ARCHIVE_LEVEL:
-            eventually(lambda: list(data.rglob("*.data")), "there is an archive file", 90)
-        eventually(lambda: list(data.rglob("*.state")), "there is a snapshot")
-        assert len(list(data.rglob("*.log"))) > 1
-        yield writer
-
-
-def filled_node(release: Build, start_cluster: StartCluster) -> NodeCluster:
-    cluster = start_cluster(1, serving=False)
-    (node,) = cluster
-    node.addresses = replace(node.addresses, wire="")  # the first release has no such port
-    node.configure({"cluster": "test", "peers": [f"n1={node.peer_address}"], **SETTINGS})
-    node.environment.update(release.environment)
-    cluster.start()
-    with written(release, node.client_address, node.data):
-        return cluster
 
 
 def flags(directory: Path) -> list[str]:

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 import pytest
 
 from quorumlog import Client, __version__
-from tests.compat.previous import COMMITS
+from tests.compat.previous import LAST, RELEASES
 from tests.compat.previous.build import CHECKOUT, released_wheel
 from tests.support.compose import DEPLOY, NODES, build_image
 from tests.support.compose_guide import Repository, orders_on
@@ -27,7 +27,7 @@ WRITTEN = [*BACKED_UP, b"after the backup"]
 @pytest.fixture
 def old_image(docker_engine, tmp_path_factory):
     """The image of the last release's wheel, whose dependencies may differ from the checkout's."""
-    tag = build_image(released_wheel(COMMITS[-1], tmp_path_factory.mktemp("release")))
+    tag = build_image(released_wheel(RELEASES[LAST].commit, tmp_path_factory.mktemp("release")))
     yield tag
     docker_engine.images.remove(tag)
 
@@ -56,7 +56,7 @@ def repository(compose, image, first_image, tmp_path):
 def shop(compose, image, old_image, tmp_path):
     """A repository that starts on the last release, with that release's compose file."""
     with repository(compose, image, old_image, tmp_path) as shop:
-        shop.run(f"git -C {TOP} show {COMMITS[-1]}:quorumlog/testing/compose.yaml > quorumlog.yaml")
+        shop.run(f"git -C {TOP} show {RELEASES[LAST].commit}:quorumlog/testing/compose.yaml > quorumlog.yaml")
         yield shop
 
 

@@ -5,9 +5,8 @@ from __future__ import annotations
 import pytest
 from kio.schema.errors import ErrorCode
 
-from quorumlog.client import Client, InvalidRequest
+from quorumlog.client import InvalidRequest
 from quorumlog.testing.kafka import KafkaCluster
-from tests.compat.previous.build import released_build
 from tests.support.kafka.consumer_protocol import GROUP, Member, described, settled
 from tests.support.kafka.transactional import Transactional
 from tests.support.kafka.wire import Wire, batch, errors_of, roles
@@ -180,42 +179,22 @@ def test_an_older_epoch_stays_valid_under_a_new_leader(quorumlog_kafka_cluster):
         assert [committable(first, old)] == list(first.assigned.values())
 
 
-@pytest.fixture
-def unstarted(tmp_path):
+def test_assignment_epochs_survive_a_snapshot(tmp_path):
     with NodeCluster(tmp_path, 1, {"log.segment_entries": 2}, kafka=True) as cluster:
-        yield cluster
-
-
-@pytest.mark.long
-def test_assignment_epochs_begin_with_the_upgrade_and_survive_a_snapshot(unstarted):
-    cluster = unstarted
-    node = cluster["n1"]
-    node.environment.update(released_build("9b4750ee").environment)
-
-    def restart():
-        cluster.stop()
-        node.environment.clear()
+        address = cluster["n1"].addresses.kafka
         cluster.start()
         cluster.wait_for_leader()
-
-    cluster.start()
-    cluster.wait_for_leader()
-    with Wire(node.addresses.kafka) as wire:
-        wire.create("t", 4)
-    restart()
-    with Wire(node.addresses.kafka) as wire, Client(cluster.bootstrap_servers) as client:
-        first, old, second = rebalanced(wire)
-        assert committable(first, old) == []  # as a node of that release would decide
-        client.upgrade()
-        old, (kept,) = first.epoch, first.assigned.values()
-        second.leave()
-        first.until(4)
-        for _ in range(6):
-            wire.produce("t", batch(bytes(100_000)))
-    restart()
-    with Wire(node.addresses.kafka) as first.wire:
-        eventually(lambda: not first.commit(0))
-        assert committable(first, old) == kept
+        with Wire(address) as wire:
+            wire.create("t", 4)
+            first, old, _ = rebalanced(wire)
+            for _ in range(6):
+                wire.produce("t", batch(bytes(100_000)))
+        cluster.stop()
+        cluster.start()
+        cluster.wait_for_leader()
+        with Wire(address) as first.wire:
+            eventually(lambda: not first.commit(0))
+            assert [committable(first, old)] == list(first.assigned.values())
 
 
 def test_a_static_member_keeps_its_partitions_through_a_restart(wire):

@@ -1,4 +1,4 @@
-"""Native clients, those of the releases too, on topics with Kafka batches."""
+"""Native clients on topics with Kafka batches."""
 
 import json
 from itertools import pairwise
@@ -12,7 +12,7 @@ from quorumlog.backup.target import DirectoryTarget
 from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.command.main import main
 from quorumlog.proto.dead_letters import UNREAD_HEADER
-from tests.compat.previous.build import CHECKOUT, released_build
+from tests.compat.previous.build import CHECKOUT
 from tests.support.backups import back_up, silent
 from tests.support.kafka.native_readers import COMMAND, PROGRAM, WAIT_S
 from tests.support.kafka.wire import Record, Wire, batch, records_of
@@ -41,28 +41,23 @@ def fill(cluster, topic):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", ["e65d860", "35a39b7", None])
-def test_every_release_reads_kafka_batches(quorumlog_kafka, commit):
-    build, topic = CHECKOUT if commit is None else released_build(commit), quorumlog_kafka.topic()
+def test_every_kind_of_native_reader_reads_kafka_batches(quorumlog_kafka):
+    topic = quorumlog_kafka.topic()
     written = fill(quorumlog_kafka, topic)
-    if commit != "e65d860":  # which reads no thinned batch of any encoding
-        quorumlog_kafka.client().redact(topic, 0, 60)
-        del written[60]
-    found = json.loads(build.python(PROGRAM, quorumlog_kafka.servers, topic))
-    assert found.pop("consumer") == written
-    if commit != "e65d860":  # which has nothing else
-        assert found.pop("reverse") == written[::-1]
-        assert sorted(found.pop("queue")) == sorted(written)
-        assert found.pop("table") == dict(written)
-        assert found.pop("group") == ("kafka" if commit is None else "ordered")
+    quorumlog_kafka.client().redact(topic, 0, 60)
+    del written[60]
+    found = json.loads(CHECKOUT.python(PROGRAM, quorumlog_kafka.servers, topic))
+    assert found["consumer"] == written
+    assert found["reverse"] == written[::-1]
+    assert sorted(found["queue"]) == sorted(written)
+    assert found["table"] == dict(written)
+    assert found["group"] == "kafka"
 
 
-@pytest.mark.sample(2)
-@pytest.mark.parametrize("commit", ["35a39b7", None])
-def test_a_backup_of_any_release_restores_kafka_batches_and_offsets(quorumlog_kafka, tmp_path, commit):
-    build, topic = CHECKOUT if commit is None else released_build(commit), quorumlog_kafka.topic()
+def test_a_backup_restores_kafka_batches_and_offsets(quorumlog_kafka, tmp_path):
+    topic = quorumlog_kafka.topic()
     written = fill(quorumlog_kafka, topic)
-    build.python(*COMMAND, "backup", str(tmp_path / "backup"), "-s", quorumlog_kafka.servers)
+    CHECKOUT.python(*COMMAND, "backup", str(tmp_path / "backup"), "-s", quorumlog_kafka.servers)
     CHECKOUT.python(
         *COMMAND,
         "restore",

@@ -16,12 +16,11 @@ from quorumlog.proto import service_pb2 as pb
 from quorumlog.proto.batch import Record, encode_batch
 from quorumlog.proto.service_pb2_grpc import LogStub
 from quorumlog.testing.kafka import KafkaCluster
-from tests.compat.previous.build import released_build
+from tests.compat.golden import unpack
 from tests.support.backups import back_up, silent
 from tests.support.kafka.transactional import Transactional
 from tests.support.kafka.wire import Wire, batch, values_of
 from tests.support.records import Records, refused
-from tests.support.releases import CLI
 from tests.support.waiting import eventually
 
 
@@ -57,8 +56,8 @@ class Site:
 
 
 @contextmanager
-def running(path, count=1):
-    with KafkaCluster(path, count) as cluster:
+def running(path, count=1, settings=None):
+    with KafkaCluster(path, count, settings=settings) as cluster:
         leader = cluster.wait_leader()
         with Wire(cluster.kafka_address(leader)) as wire, Records(cluster.address(leader)) as records:
             site = Site(cluster, wire, records)
@@ -145,12 +144,14 @@ def test_two_restores_fence_all_earlier_producers(tmp_path, original, second, co
         check(site)
 
 
-def test_a_cluster_that_the_last_release_has_restored_fences_kafka_producers(tmp_path, original):
-    words = "restore", str(tmp_path / "backups"), "--to", str(tmp_path / "new" / "n1"), "--node-id", "n1"
-    released_build("9b4750ee").python(*CLI, *words)
-    with running(tmp_path / "new") as site:
-        for each in original[2]:
-            each.check_kafka_fenced(site)
+def test_a_cluster_that_was_restored_without_a_range_of_ids_fences_kafka_producers(tmp_path):
+    accept(unpack("0.4.0/restored", tmp_path) / "n1", "it was unpacked")
+    with running(tmp_path, settings={"cluster": "test"}) as site:
+        site.wire.create("t")
+        earlier_id = 100  # that release counted from 1, and no producer of the backup has this id
+        assert site.produce_kafka(earlier_id, 1) == ErrorCode.invalid_producer_epoch
+        renewed = site.init_idempotent(producer_id=earlier_id, producer_epoch=0)
+        assert renewed.error_code == ErrorCode.invalid_producer_epoch
         Producers(site, "known")
 
 

@@ -9,7 +9,7 @@ import pytest
 import quorumlog
 from quorumlog.client.base import errors
 from quorumlog.command.main import main
-from tests.compat.previous.build import CHECKOUT, released_build
+from tests.compat.previous.build import CHECKOUT
 from tests.support.kafka.native_readers import COMMAND, PROGRAM, WAIT_S
 from tests.support.kafka.transactional import Transactional
 from tests.support.kafka.wire import EARLIEST, Record, Wire, batch
@@ -22,10 +22,6 @@ COMPACT = {"cleanup.policy": "compact"}
 def wire(quorumlog_kafka):
     with Wire(quorumlog_kafka.bootstrap_servers) as connection:
         yield connection
-
-
-def build_of(commit):
-    return CHECKOUT if commit is None else released_build(commit)
 
 
 def fill(wire, topic):
@@ -55,29 +51,24 @@ def commit_an_offset(wire, topic, producer):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", ["e65d860", "35a39b7", "f248bb03", None])
-def test_every_release_waits_for_an_open_transaction_and_skips_aborted_ones(quorumlog_kafka, wire, commit):
-    build, topic = build_of(commit), quorumlog_kafka.topic()
+def test_every_reader_waits_for_an_open_transaction_and_skips_aborted_ones(quorumlog_kafka, wire):
+    topic = quorumlog_kafka.topic()
     written, last, undecided = fill(wire, topic), Transactional(wire, "last"), Transactional(wire)
     undecided.write(topic, Record(b"open", b"key 0"))
     last.write(topic, Record(b"last", b"key 1"))
     commit_an_offset(wire, topic, last)
     last.commit()
     written.append(["key 1", "last"])
-    if commit == "e65d860":  # which cannot pass a marker at the end of its range
-        wire.produce(topic, batch(Record(b"plain", b"key 2")))
-        written.append(["key 2", "plain"])
     sent = records_out(quorumlog_kafka, topic)
     with ThreadPoolExecutor() as pool:
-        reading = pool.submit(build.python, PROGRAM, quorumlog_kafka.servers, topic)
+        reading = pool.submit(CHECKOUT.python, PROGRAM, quorumlog_kafka.servers, topic)
         eventually(lambda: records_out(quorumlog_kafka, topic) > sent or reading.done())
         undecided.abort()
         found = json.loads(reading.result())
     assert found.pop("consumer") == written
-    if commit != "e65d860":  # which has nothing else
-        assert found.pop("reverse") == written[::-1]
-        assert sorted(found.pop("queue")) == sorted(written)
-        assert found.pop("table") == dict(written)
+    assert found.pop("reverse") == written[::-1]
+    assert sorted(found.pop("queue")) == sorted(written)
+    assert found.pop("table") == dict(written)
 
 
 def http(cluster, path):
@@ -172,22 +163,18 @@ def test_copy_skips_aborted_records_and_resumes(quorumlog_kafka, wire):
         assert read(quorumlog_kafka.client(), "copy") == written
 
 
-@pytest.mark.parametrize("commit", ["35a39b7", "f248bb03", None])
-@pytest.mark.sample(3)
-def test_no_release_restores_an_open_or_aborted_record(quorumlog_kafka, wire, tmp_path, commit):
-    build, topic, servers = build_of(commit), quorumlog_kafka.topic(), quorumlog_kafka.servers
+def test_a_restore_omits_an_open_or_aborted_record(quorumlog_kafka, wire, tmp_path):
+    topic, servers = quorumlog_kafka.topic(), quorumlog_kafka.servers
     written, producer, client = fill(wire, topic), Transactional(wire), quorumlog_kafka.client()
     producer.write(topic, Record(b"open", b"key 0"))
     commit_an_offset(wire, topic, producer)
     backup = str(tmp_path / "backup")
     with ThreadPoolExecutor() as pool:
-        running = pool.submit(build.python, *COMMAND, "backup", backup, "-s", servers)
+        running = pool.submit(CHECKOUT.python, *COMMAND, "backup", backup, "-s", servers)
         eventually(lambda: records_out(quorumlog_kafka, topic) or running.done())
         producer.abort()
         running.result()
-    if commit == "35a39b7":  # which refuses the snapshot's feature level
-        build = CHECKOUT
-    build.python(*COMMAND, "restore", backup, "--topic", topic, "--as", "restored", "-s", servers)
+    CHECKOUT.python(*COMMAND, "restore", backup, "--topic", topic, "--as", "restored", "-s", servers)
     assert read(client, "restored") == written
     CHECKOUT.python(*COMMAND, "restore", backup, "--to", str(tmp_path / "log"), "--node-id", "n1")
     with quorumlog.open(tmp_path / "log") as log:
@@ -196,7 +183,7 @@ def test_no_release_restores_an_open_or_aborted_record(quorumlog_kafka, wire, tm
         log.delete_group("kafka")  # it has no pending offset
 
 
-def test_an_offline_backup_has_aborted_records_that_no_release_restores(quorumlog_kafka_cluster, tmp_path):
+def test_an_offline_backup_has_aborted_records_that_a_restore_omits(quorumlog_kafka_cluster, tmp_path):
     cluster, backup = quorumlog_kafka_cluster, str(tmp_path / "backup")
     leader, topic = cluster.wait_leader(), cluster.topic()
     with Wire(cluster.kafka_address(leader)) as wire:
@@ -205,9 +192,6 @@ def test_an_offline_backup_has_aborted_records_that_no_release_restores(quorumlo
     cluster.stop(leader)
     CHECKOUT.python(*COMMAND, "backup", backup, "--data", str(cluster._directory / leader))
     restore = *COMMAND, "restore", backup, "--topic", topic, "--as", "restored", "-s", cluster.servers
-    for commit in ("35a39b7", "f248bb03"):
-        with pytest.raises(AssertionError, match=r"newer|later|format"):
-            released_build(commit).python(*restore)
     CHECKOUT.python(*restore)
     assert read(cluster.client(), "restored") == written
 

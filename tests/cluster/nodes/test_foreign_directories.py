@@ -11,8 +11,6 @@ import pytest
 import quorumlog
 from quorumlog.client import Client, QuorumlogError
 from quorumlog.raft.member_changes import MemberChanges
-from tests.compat.previous import COMMITS
-from tests.compat.previous.build import released_build
 from tests.support.cluster.backups import quorumlog as run
 from tests.support.nodes import NodeCluster, NodeProcess, StartCluster
 from tests.support.waiting import eventually
@@ -62,41 +60,24 @@ def test_a_restored_cluster_refuses_a_member_that_was_not_restored(
     assert holds_the_record(forgotten)
 
 
-@pytest.mark.sample(7, reason="its cases differ only in the release")
-@pytest.mark.parametrize("release", COMMITS, ids=lambda commit: commit[:7])
-def test_a_node_of_an_older_release_is_added_only_with_an_empty_directory(
-    start_cluster: StartCluster, release: str
-) -> None:
+def test_a_node_without_a_birth_id_is_added_only_with_an_empty_directory(start_cluster: StartCluster) -> None:
     """The node has no quorum in its own cluster, so it cannot apply its log and sends no birth id."""
-    old = released_build(release)
-
-    def start_old(*nodes: NodeProcess) -> None:
-        for node in nodes:
-            node.environment.update(old.environment)
-            node.config.write_text(node.config.read_text().replace("wire.listen", "# wire.listen"))
-            node.start()
-        for node in nodes:
-            node.wait_until_serving()
-
-    foreign = start_cluster(2, serving=False)
-    start_old(*foreign)
+    foreign = start_cluster(2)
     with Client(foreign.bootstrap_servers) as client, client.producer() as producer:
         client.create_topic("t")
         producer.send("t", RECORD)
     foreign.kill_all()
 
-    cluster = start_cluster(1, serving=False)
-    start_old(cluster["n1"])  # the log gets a feature level that the release supports
+    cluster = start_cluster(1)
     with Client(cluster.bootstrap_servers) as client:
         client.create_topic("ours")
-    cluster["n1"].environment.clear()
     for _ in range(2):  # a higher term than the other directory's
         cluster.stop()
         cluster.start()
         cluster.wait_for_leader()
     other = cluster.another("n2")
     foreign["n2"].data.rename(other.data)
-    start_old(other)
+    cluster.start("n2")
     with Client(cluster["n1"].client_address) as client:
 
         def is_refused() -> bool:
@@ -109,6 +90,6 @@ def test_a_node_of_an_older_release_is_added_only_with_an_empty_directory(
 
         other.kill()
         other.wipe()
-        start_old(other)
+        cluster.start("n2")
         eventually(lambda: "with n2 opened" in cluster["n1"].log_text(), "the leader accepts it")
         client.add_member("n2", other.peer_address)

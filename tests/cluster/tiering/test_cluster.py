@@ -25,12 +25,6 @@ from tests.support.waiting import UNIT_S, eventually
 SETTINGS = {"log.segment_bytes": "256KiB", "log.replay_bytes": "1B"}
 COUNT = 400
 EARLIEST_LOCAL, LATEST_TIERED = -4, -5
-OLD_READER = """
-import json, sys
-from quorumlog.client import Client
-with Client(sys.argv[1]) as client, client.consumer("events", end="latest") as consumer:
-    print(json.dumps([record.value[:12].hex() for record in consumer]))
-"""
 
 
 @pytest.fixture
@@ -93,14 +87,11 @@ def read(client, **options):
 
 
 @pytest.mark.long
-def test_every_replica_and_every_release_reads_remote_records(nodes, client, seaweed, relay):
+def test_every_replica_reads_remote_records(nodes, client, seaweed, relay):
     fill(client, seaweed)
     expected = [value_of(number) for number in range(COUNT)]
     for node in nodes:
         assert read(client, from_node=node.node_id) == expected
-    for commit in ("e65d860", "35a39b7", "f248bb03"):
-        printed = released_build(commit).python("-c", OLD_READER, nodes["n1"].client_address)
-        assert json.loads(printed) == [value[:12].hex() for value in expected]
     assert client.compare_replicas().equal
 
 
@@ -249,7 +240,7 @@ def test_a_records_caller_reads_the_bucket_and_is_told_of_a_gap(nodes, client, s
 def test_leaders_of_this_and_the_last_release_share_a_bucket(start_cluster, seaweed, relay):
     nodes = start_cluster(3, SETTINGS, serving=False)
     for node in nodes:
-        node.environment.update(released_build("42e0e66e").environment)
+        node.environment.update(released_build().environment)
     nodes.start()
     with Client(nodes.bootstrap_servers) as client:
         fill(client, seaweed)

@@ -74,12 +74,12 @@ class Build:
 CHECKOUT = Build(feature_level.NEWEST_LEVEL)
 
 
-def released_build(commit: str = LAST) -> Build:
-    """Return the release with this full or abbreviated hash. The first call builds it into CACHE.
+def released_build(version: str = LAST) -> Build:
+    """Return the last release, or for the makers of fixtures another. The first call builds it into CACHE.
 
-    Without the commit in the git history the test is skipped, and also under a Python that lacks lz4.
+    Without its commit in the git history the test is skipped.
     """
-    (commit,) = (each for each in RELEASES if each.startswith(commit))
+    commit, level = RELEASES[version]
     directory = CACHE / commit
     if not directory.exists():
         CACHE.mkdir(parents=True, exist_ok=True)
@@ -87,9 +87,7 @@ def released_build(commit: str = LAST) -> Build:
             fcntl.flock(lock, fcntl.LOCK_EX)  # another pytest worker may be building it
             if not directory.exists():
                 _build(commit, directory)
-    if sys.version_info >= (3, 15):  # the releases import it
-        pytest.importorskip("lz4.frame", reason="the lz4 package has no wheel for Python 3.15")
-    return Build(RELEASES[commit], directory / "source", (directory / "wheel", _ISOLATION))
+    return Build(level, directory / "source", (directory / "wheel", _ISOLATION))
 
 
 def released_wheel(commit: str, directory: Path) -> Path:

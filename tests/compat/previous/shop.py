@@ -15,7 +15,7 @@ PRICES = 30
 KEYS = 3
 
 
-def fill(client: Client) -> None:
+def fill(client: Client, delay: str = "1h") -> None:
     """Leave a group half way, a queue with gaps, an outbox, a redaction, a quota and a compacted topic."""
     for topic in ("orders", "mails", "mails.dead", "invoices"):
         client.create_topic(topic)
@@ -32,7 +32,7 @@ def fill(client: Client) -> None:
         for _ in range(4):
             job = queue.next_job()
             if job.value == b"later":
-                assert job.nack(delay="1h")
+                assert job.nack(delay=delay)
             else:
                 assert job.term("no address") if job.value == b"dead" else job.ack()
     with client.outbox("relay") as outbox:
@@ -43,16 +43,21 @@ def fill(client: Client) -> None:
     client.alter_topic("prices", max_compaction_lag="1s")
 
 
-def resume(client: Client) -> None:
-    """Check all that `fill` has left, and use it."""
+def resume(client: Client, *, is_due: bool = False) -> None:
+    """Check all that `fill` has left, and use it. `is_due`: the delay of its job has passed."""
     client.list_topics(consistency="linearizable")  # later reads of this session see at least as much
     with client.consumer("orders", group="billing") as consumer:
         orders = [consumer.getone() for _ in range(5)]
     expect([order.value for order in orders], [b"order %d" % number * 20 for number in (4, 5, 6, 8, 9)])
 
     expect([each.record.value for each in client.peek_group("mailer", "dead")], [b"dead"])
-    expect([each.record.value for each in client.peek_group("mailer", "delayed")], [b"later"])
+    if not is_due:
+        expect([each.record.value for each in client.peek_group("mailer", "delayed")], [b"later"])
     with client.queue("mails", group="mailer") as queue:
+        if is_due:
+            job = queue.next_job()
+            expect(job.value, b"later")
+            assert job.ack()
         queue.send(b"new")
         job = queue.next_job()
         expect(job.value, b"new")

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.compat.previous import LAST, RELEASES, build
+from tests.compat.previous import LAST, RELEASES, Release, build
 from tests.compat.previous.build import CHECKOUT, released_build
 
 FIND = """
@@ -44,9 +44,9 @@ def test_no_module_of_the_checkout_leaks_into_a_release() -> None:
 
 
 def test_a_missing_commit_skips_the_test(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(RELEASES, "f" * 40, 1)
+    monkeypatch.setitem(RELEASES, LAST, Release("f" * 40, 1))
     with pytest.raises(pytest.skip.Exception, match="fffffff is not in the git"):
-        released_build("fffffff")
+        released_build()
 
 
 @pytest.mark.slow

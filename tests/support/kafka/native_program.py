@@ -1,4 +1,4 @@
-"""Reads a topic in each way that its build has, and prints the records: `native_program.py SERVERS TOPIC`."""
+"""Reads a topic in each possible way, and prints the records: `native_program.py SERVERS TOPIC`."""
 
 import json
 import sys
@@ -14,18 +14,17 @@ def main(servers, topic):
     with Client(servers) as client:
         with client.consumer(topic, auto_offset_reset="earliest", end="latest") as consumer:
             found = {"consumer": texts(consumer)}
-        if hasattr(client, "queue"):
-            with client.consumer(topic, reverse=True) as consumer:
-                found["reverse"] = texts(consumer)
-            with client.queue(topic, group=topic) as queue:
-                found["queue"] = []
-                for _ in found["consumer"]:
-                    job = next(queue)
-                    found["queue"] += texts([job.record])
-                    job.ack_nowait()
-            with client.table(topic) as table:
-                found["table"] = {key: table.get(key.encode()).decode() for key, _ in found["consumer"]}
-            found["group"] = client.describe_group("kafka").kind
+        with client.consumer(topic, reverse=True) as consumer:
+            found["reverse"] = texts(consumer)
+        with client.queue(topic, group=topic) as queue:
+            found["queue"] = []
+            for _ in found["consumer"]:
+                job = next(queue)
+                found["queue"] += texts([job.record])
+                job.ack_nowait()
+        with client.table(topic) as table:
+            found["table"] = {key: table.get(key.encode()).decode() for key, _ in found["consumer"]}
+        found["group"] = client.describe_group("kafka").kind
     print(json.dumps(found))
 
 

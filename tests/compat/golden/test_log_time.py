@@ -11,7 +11,7 @@ import pytest
 import quorumlog
 from quorumlog.client import Client
 from quorumlog.command.main import main
-from tests.compat.previous.build import released_build
+from tests.compat.golden import unpack_cluster
 from tests.support.nodes import StartCluster
 from tests.support.shim import Shim
 from tests.support.waiting import UNIT_S, eventually
@@ -38,24 +38,12 @@ def check_events(client: Client, events: list[tuple[bytes, int]]) -> None:
 
 
 @pytest.mark.slow
-def test_a_log_that_is_a_year_ahead_is_rewound(
+def test_a_log_that_is_a_century_ahead_is_rewound(
     start_cluster: StartCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    cluster = start_cluster(1, serving=False)
+    cluster = unpack_cluster("0.1.1/time-ahead", tmp_path, start_cluster)
     (node,) = cluster
-    shim, release = Shim(node), released_build("35a39b7")
-    node.environment.update(release.environment)
-    cluster.start()
-    with Client(cluster.bootstrap_servers) as client:
-        client.create_topic("events")
-        client.create_topic("short", retention="1s")
-        send(client, b"before")
-        shim.clock_ns = YEAR_NS
-        send(client, b"ahead")
-        shim.clock_ns = 0
-    cluster.stop()
-    for name in release.environment:
-        del node.environment[name]
+    shim = Shim(node)
     cluster.start()
     cluster.wait_for_leader()
 
@@ -70,7 +58,6 @@ def test_a_log_that_is_a_year_ahead_is_rewound(
         assert code == 1
         assert "LOG_TIME_AHEAD" in text
         assert cli("backup", "create", backups)[0] == 0
-        assert "quorumlog cluster upgrade" in cli("cluster", "rewind-time")[1]
         assert cli("cluster", "upgrade")[0] == 0
         shim.clock_ns = -YEAR_NS
         assert "behind that of this machine" in cli("cluster", "rewind-time")[1]

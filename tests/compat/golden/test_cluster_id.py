@@ -1,0 +1,63 @@
+"""The snapshots of the first release have no cluster id. An upgrade gives all members the same one."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from quorumlog.client import Client
+from quorumlog.node import verify
+from quorumlog.proto.entry_pb2 import StateSnapshot
+from quorumlog.proto.service_pb2 import StatusRequest
+from quorumlog.storage.format.snapshot import decode_snapshot
+from tests.compat.golden import unpack_cluster
+from tests.compat.previous import records
+from tests.compat.previous.build import CHECKOUT
+from tests.support.nodes import NodeCluster, NodeProcess, StartCluster
+from tests.support.releases import lead, upgrade
+from tests.support.waiting import UNIT_S, eventually
+
+pytestmark = pytest.mark.slow
+
+
+def id_at(cluster: NodeCluster, name: str) -> bytes:
+    return cluster.replica(name).cluster.Status(StatusRequest(local=True), timeout=20 * UNIT_S).cluster_id
+
+
+def stored_ids(node: NodeProcess) -> set[bytes]:
+    files = node.data.rglob("*.state")
+    snapshots = (decode_snapshot(path.read_bytes(), int(path.stem), path.name) for path in files)
+    return {StateSnapshot.FromString(each).birth_id for each in snapshots} - {b""}
+
+
+def join(cluster: NodeCluster, client: Client) -> None:
+    node = cluster.another("n2")
+    cluster.start("n2")
+    client.add_member("n2", node.peer_address)
+
+
+@pytest.mark.parametrize(
+    "fixture",
+    ["0.1.0/node", "0.8.0/id-at-follower", "0.8.0/without-id"],
+    ids=["from the log", "from a follower", "a new one"],
+)
+def test_all_members_get_the_same_id(fixture: str, start_cluster: StartCluster, tmp_path: Path) -> None:
+    cluster = unpack_cluster(fixture, tmp_path, start_cluster, {"log.segment_entries": 8})
+    assert stored_ids(cluster["n1"]) == set()
+    derived = set().union(*map(stored_ids, cluster))
+    assert len(derived) == len(cluster.nodes) - 1
+    cluster.start()
+    with Client(cluster.bootstrap_servers) as client:
+        lead(client, "n1")
+        eventually(lambda: upgrade(client) == CHECKOUT.level, "the level rises")
+        assigned = eventually(lambda: id_at(cluster, "n1"), "n1 has the id")
+        assert derived <= {assigned}
+        if not derived:
+            join(cluster, client)
+        records.fill(client, "later")
+        assert client.compare_replicas().equal
+    cluster.stop()
+    for node in cluster:
+        assert verify.main([str(node.data)]) == 0
+        assert stored_ids(node) == {assigned}
