@@ -14,7 +14,7 @@
 
 x-node: &node
   # The tag changes with the version and with the settings below, which an older image would refuse.
-  image: ${QUORUMLOG_IMAGE:-quorumlog:0.9.0-b003ddac}
+  image: ${QUORUMLOG_IMAGE:-quorumlog:0.9.0-4aad385a}
   restart: unless-stopped
   # To stop, a node transfers leadership, finishes its requests and syncs. That takes less than a second, unless the
   # disk is slow.
@@ -85,6 +85,7 @@ x-environment: &environment
   QUORUMLOG_TLS__KEY:
   QUORUMLOG_TLS__AUTHORITY:
   QUORUMLOG_INSECURE_PLAINTEXT: ${QUORUMLOG_INSECURE_PLAINTEXT:-true}
+  QUORUMLOG_PIN_FEATURE_LEVEL:
   QUORUMLOG_AUTHORIZATION__GRANTS:
   QUORUMLOG_LOGIN__LISTEN:
   QUORUMLOG_LOGIN__ADVERTISED:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from quorumlog.node.base.threads import DirectoryExecutor, finish_in_thread
 from quorumlog.node.config.data_directory import NodeDirectory, open_directory, why_copies_go_unnoticed
+from quorumlog.node.config.level_support import supported_since_s
 from quorumlog.node.config.node_config import Config, ConfigError
 from quorumlog.node.config.parse import Address
 from quorumlog.node.machine.machine import LogMachine
@@ -76,7 +77,11 @@ async def assemble(
             make = make or partial(make_consensus, certificates=provider.certificates)
             consensus = await make(config, machine, log, directory, provider.address)
             on_failure.push_async_callback(consensus.stop)
-            node = _assemble(config, provider, keyring, consensus, machine, log)
+            since_s = None
+            if isinstance(provider, Network) and not config.pin_feature_level:
+                level, count = machine.newest_feature_level, directory.start_count
+                since_s = await finish_in_thread(partial(supported_since_s, directory.path, level, count))
+            node = _assemble(config, provider, keyring, consensus, machine, log, since_s)
         on_failure.pop_all()
     return node
 
@@ -88,6 +93,7 @@ def _assemble(
     consensus: Consensus,
     machine: LogMachine,
     log: Log,
+    level_supported_since_s: float | None,
 ) -> Node:
     certificates, address = provider.certificates, provider.address
     executor = DirectoryExecutor(log.directory_lock, _READ_THREADS, "read")
@@ -100,6 +106,7 @@ def _assemble(
     router = Router(raft_group, channels, config.limits.produce_timeout_s)
     describe_host = Host(config.data, certificates).describe
     statuses = StatusCollector(raft_group, channels, config, str(address), describe_host)
+    statuses.level_supported_since_s = level_supported_since_s
     members = MemberRelay(config.node_id, consensus, channels)
     services = Services(config, raft_group, router, statuses, why_unreachable, members.routed)
     listeners = provider.listeners(raft_group, services, statuses)

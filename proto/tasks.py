@@ -40,6 +40,7 @@ class NodeDuty(enum.StrEnum):
     GROUP_COORDINATOR = enum.auto()
     KAFKA_COORDINATOR = enum.auto()
     KAFKA_GROUP_WRITER = enum.auto()
+    FEATURE_LEVEL = enum.auto()
     FIRST_KEY = enum.auto()
     CLOCK_MONITOR = enum.auto()
     TRANSACTION_TIMER = enum.auto()

@@ -404,6 +404,8 @@ class Proposer:
 
     def _append_group(self, group: Sequence[PendingProposal]) -> Frame | None:
         """Append the commands as one entry, failing any that exceed the feature level or free disk space."""
+        if self._machine.is_below_floor and not (group := _refuse_until_raised(group)):
+            return None
         level = self._machine.feature_level or self._peers.common_feature_level
         may_refuse = len(group) > 1 or group[0].proposal.feature_level > level
         if may_refuse and not (group := _refuse_above(level, group)):
@@ -466,6 +468,14 @@ def _refuse_for_space(
         else:
             pending.resolve(alarms.refusal())
     return kept
+
+
+def _refuse_until_raised(group: Sequence[PendingProposal]) -> list[PendingProposal]:
+    """Refuse the proposals that do not raise the feature level, and return the others."""
+    for pending in group:
+        if not pending.proposal.raises_level:
+            pending.resolve(Busy("the leader is raising the feature level of an older release's log"))
+    return [pending for pending in group if pending.proposal.raises_level]
 
 
 def _refuse_above(level: int, group: Sequence[PendingProposal]) -> list[PendingProposal]:

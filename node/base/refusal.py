@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.result import Refused
-from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 
 
@@ -24,9 +22,3 @@ class Refusal(Exception):
 
 def shutting_down() -> Refusal:
     return Refusal(Reason.SHUTTING_DOWN, "this node is shutting down; retry on another node")
-
-
-def require(machine: LogMachine, feature: Feature, what: str) -> None:
-    """Refuse `what`, with the advice to upgrade, if the log's feature level lacks the feature."""
-    if advice := feature.why_missing(machine.feature_level, what):
-        raise Refusal(Reason.UNSUPPORTED, advice)

@@ -1,4 +1,4 @@
-"""Divides the compaction of a topic into steps of bounded size. Used from feature level 4.
+"""Divides the compaction of a topic into steps of bounded size.
 
 A topic's partitions are divided into groups of consecutive numbers. Each step compacts some of these groups
 into new archive files, and commits the files together with the list of partitions still to compact. Only the

@@ -143,13 +143,6 @@ def untrimmed(topic: TopicFacts, files: Mapping[int, File]) -> list[File]:
     return [files[file] for file, _ in _kept(topic, topic.archived, files)]
 
 
-def compacted(topic: TopicFacts, kept: Sequence[File], next_base: int) -> Layout:
-    """Plan the archive files that result from compacting a topic's records before entry `next_base`."""
-    piece = Piece(kept, topic.starts, takes_log=True)
-    through = topic.hidden.raft_index if topic.hidden else topic.archived.redacted_through
-    return Layout([piece], max(next_base, topic.archived.next_base), through)
-
-
 def by_group(piece: Piece, ends: Sequence[int], progress: CompactionProgress) -> list[Piece]:
     """Split one planned archive write into several, one per range of partitions compacted together."""
     groups = {number // progress.group_size for number in beyond(ends, piece.starts)}

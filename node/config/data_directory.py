@@ -2,6 +2,7 @@
 
     <data>/node-id            text: format, node, cluster, directory, files, sum
     <data>/kafka-addresses    a cache of the Kafka listener (node/kafka/address_book.py)
+    <data>/supported-level    since when the node supports its newest feature level (level_support.py)
     <data>/group-0/manifest   the identity of Raft group 0's log (storage.Log), with log/ beside it
     <data>/group-0/term       term and vote (raft.HardState)
 
@@ -135,6 +136,11 @@ class NodeDirectory:
     def directory_id(self) -> bytes:
         """The directory's 16-byte id."""
         return self.identity.directory_id
+
+    @property
+    def start_count(self) -> int:
+        """How often any release has started on this directory; known once the hard state is open."""
+        return self._state.incarnation >> 32 if self._state is not None else 0
 
     @property
     def group(self) -> Path:

@@ -207,6 +207,7 @@ class Config:
     external_wire: Endpoint | None = None
     http_access: HttpAccess = HttpAccess()
     insecure_plaintext: bool = False  # see exposure.py
+    pin_feature_level: bool = False
     # The settings as they were written, for display.
     settings: tuple[ShownSetting, ...] = field(default=(), compare=False)
 
@@ -420,6 +421,7 @@ class _Builder:
             external_wire=self._external_port("wire", "wire.listen", "client.external_listen"),
             http_access=self._http_access(),
             insecure_plaintext=self._required(INSECURE, bool),
+            pin_feature_level=self._required("pin_feature_level", bool),
             settings=tuple(_shown(self._given, setting) for setting in SETTINGS.values()),
         )
         self._check_exposure(config)

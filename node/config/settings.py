@@ -415,6 +415,14 @@ _TABLE = (
         details="See [Plaintext and TLS](security.md#plaintext-and-tls).",
     ),
     Setting(
+        "pin_feature_level",
+        parse_switch,
+        "false",
+        "keep the feature level from rising by itself, so that a rollback stays possible",
+        details="One member with this setting holds back the whole cluster. `quorumlog cluster upgrade` "
+        "still [raises the level](../operate/upgrade.md#the-feature-level-rises).",
+    ),
+    Setting(
         "authorization.grants",
         parse_text,
         None,

@@ -346,4 +346,5 @@ MEANINGS: Final[Mapping[str, str]] = {
     "unserved.cannot_serve_kafka_client_at": (
         "A Kafka client needs something that this node does not offer. The message says what."
     ),
+    "upgrade.raised_the_feature_level_from_to": "The leader has raised the feature level by itself.",
 }

@@ -15,7 +15,7 @@ from quorumlog.node.machine.part import Context, Handler, Part, Parts
 from quorumlog.node.machine.result import LevelSet, Refused
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.entry import UnknownEntry as UnknownEntry
-from quorumlog.proto.features import Feature
+from quorumlog.proto.features import FLOOR_LEVEL, Feature
 from quorumlog.proto.reason import Reason
 
 NEWEST_LEVEL: Final = max(feature.level for feature in Feature)
@@ -28,11 +28,17 @@ class FeatureLevel(Part):
         self._parts = parts
         self.level = 0  # 0: the log has no command yet; the first one decides
         self.newest = NEWEST_LEVEL  # the highest level that this node supports
+        self.floor = FLOOR_LEVEL  # the lowest level at which it accepts new commands
         self.birth_id = b""  # the cluster's id, from its first membership or from an upgrade
 
     def has(self, feature: Feature) -> bool:
         """Return whether the log may use a feature."""
         return self.level >= feature.level
+
+    @property
+    def is_below_floor(self) -> bool:
+        """Whether the leader must raise the level before it accepts any other command."""
+        return 0 < self.level < self.floor
 
     def begin(self, level: int) -> None:
         """Set the log's initial feature level from an entry's header, unless the log already has one."""

@@ -53,6 +53,7 @@ class StatusCollector:
         self.http_address = ""  # advertised; empty: nothing is served over HTTP
         self.wire_address = ""  # advertised; empty if the fast wire is off
         self.login_address = ""  # advertised; empty if the login port is off
+        self.level_supported_since_s: float | None = None  # wall-clock time; None: the level is pinned
         self.admission: Admission | None = None  # set once the services exist, which need this collector
 
     @property
@@ -148,6 +149,8 @@ class StatusCollector:
             topics_to_rewrite=self._machine.redactions.rotating_count,
             shortages=self._resources.shortages,
         )
+        if (since_s := self.level_supported_since_s) is not None:
+            message.feature_level_supported_ms = max(0, int((time.time() - since_s) * 1000))
         if self.admission is not None:
             memory, scheduler = self.admission.memory, self.admission.scheduler
             message.request_budget_bytes = memory.limit_bytes

@@ -88,8 +88,7 @@ class KeyService:
             self._note(0 if has_records else None, str(problem))
             return
         self._note(key_id)
-        # The next leader then needs no response from every member. Feature level 1 refuses this operation;
-        # there the first batch names the key.
+        # The next leader then needs no response from every member.
         operation = entry_pb2.Operation(use_key=entry_pb2.UseKey(key_id=key_id))
         async with self._choosing:
             if self._machine.current_key.key_id is None:

@@ -103,6 +103,8 @@ async def start(
                     await finish_in_thread(partial(directory.adopt, log))
             await node.start()
             await _until_leading(node, listener)
+            if not config.pin_feature_level:
+                await node.services.upgrades.raise_to_newest()
             await listener.dismiss_members()
         except BaseException:
             await node.stop()

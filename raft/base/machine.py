@@ -46,6 +46,10 @@ class Machine(Protocol):
         """The log's replicated feature level; 0 before its first command."""
 
     @property
+    def is_below_floor(self) -> bool:
+        """Whether the feature level is too low for any new command but the one that raises it."""
+
+    @property
     def newest_feature_level(self) -> int:
         """The highest feature level that this build supports."""
 

@@ -82,6 +82,7 @@ class LocalConsensus:
         self.on_handshake: list[Callable[[], None]] = []
         self.on_disconnect: list[Callable[[], None]] = []
         self.on_leader_ready: list[Callable[[], None]] = []
+        self.on_low_level: list[Callable[[], None]] = []
         self.on_role: list[Callable[[Role, int, str | None], None]] = []
         self.on_voting: list[Callable[[], None]] = []
         self.why_not_voting: str | None = None

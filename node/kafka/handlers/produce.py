@@ -32,7 +32,6 @@ from quorumlog.node.service.appending.append_request import (
     MissingKeys,
     writable_topic,
 )
-from quorumlog.proto.features import Feature
 from quorumlog.proto.kafka.records import EMPTY_BYTES, MAGIC, PREFIX
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import NotConfirmed, NotLeader
@@ -337,7 +336,7 @@ def _joined(proposals: list[Proposal]) -> Proposal:
         b"".join([each.fragment for each in proposals]),
         tuple([each.bodies[0] for each in proposals]),
         owner=proposals[0].owner,
-        feature_level=max(Feature.KAFKA.level, *[each.feature_level for each in proposals]),
+        feature_level=max([each.feature_level for each in proposals]),
         may_notify_late=all([each.may_notify_late for each in proposals]),  # noqa: C419 - a list is faster
         command_count=len(proposals),
         reports_each=True,

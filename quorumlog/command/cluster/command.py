@@ -162,17 +162,17 @@ def _wide_row(status: ClusterStatus, node: NodeStatus, lag: int | None) -> tuple
 
 @command(
     "upgrade",
-    "raise the feature level after an upgrade",
+    "raise the feature level now",
     CONNECTION,
     OUTPUT,
     example="quorumlog cluster upgrade",
 )
 async def upgrade(options: Options) -> int:
-    """Raise the cluster's feature level, after every node has been upgraded.
+    """Raise the cluster's feature level now, after every node has been upgraded.
 
-    During a rolling upgrade the log keeps its feature level, so older versions can still read it. This
-    command raises it to the highest level that all nodes support. It cannot be undone: afterwards, older
-    versions refuse to open the log.
+    The level otherwise rises by itself a day after the last node was upgraded, unless a node has
+    `pin_feature_level`. This command raises it to the highest level that all nodes support, even if it is
+    pinned. It cannot be undone: afterwards, older versions refuse to open the log.
     """
     async with client_of(options) as client:
         before = (await client.status(local=True)).feature_level

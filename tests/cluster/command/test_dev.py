@@ -16,9 +16,7 @@ import pytest
 from confluent_kafka import Producer
 
 from quorumlog.command.dev.cluster import DevNode, DevState, read_state
-from quorumlog.command.shell.kafka_listeners import level_warning
 from quorumlog.local.addresses import Addresses, free_ports
-from quorumlog.proto.features import Feature
 from tests.support.nodes import four_ports_in_a_row
 from tests.support.waiting import UNIT_S, eventually
 from tests.support.web import fetch
@@ -229,11 +227,6 @@ def test_kafka_without_its_extra_says_what_to_install(tmp_path: Path, command: t
     assert 'pip install "quorumlog[kafka]"' in done.stderr
     assert "Traceback" not in done.stderr
     assert not (tmp_path / "var").exists()
-
-
-def test_only_data_of_an_older_release_needs_an_upgrade_for_kafka() -> None:
-    assert "quorumlog cluster upgrade" in level_warning(Feature.KAFKA.level - 1)
-    assert level_warning(0) == level_warning(Feature.KAFKA.level) == ""
 
 
 def test_a_state_from_before_the_kafka_listener_is_read(tmp_path: Path) -> None:

@@ -81,7 +81,7 @@ def facts_of(count, remote_count, settings=TIERED, hidden=None, **fields):
     topic = topic_of(
         settings=settings, archived=archived, window=window, hidden=hidden, logged_from=[10 * count]
     )
-    return replace(log_of(RetentionLimits(), topic, files=files), feature_level=4, **fields)
+    return replace(log_of(RetentionLimits(), topic, files=files), **fields)
 
 
 def transfers(facts):

@@ -7,7 +7,6 @@ from itertools import pairwise
 
 from quorumlog.node.cleaner import planner
 from quorumlog.node.cleaner.facts import Facts, Segment, SegmentRun, TopicFacts
-from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.entry import command_fragment
 from quorumlog.raft.base.errors import NotProposed
@@ -43,9 +42,7 @@ def _facts(replica, limits):
     log, machine = replica.log, replica.context.machine
     bases = [base for base in log.bases[:-1] if base >= machine.log_start] + [log.bases[-1]]
     size = log.size_bytes - sum(log.size_of(base) for base in log.bases if base < bases[0])
-    facts = Facts(
-        replica.maintenance.retention.time_ms, limits, NEWEST_LEVEL, bases[0], bases[-1], size, 1 << 40
-    )
+    facts = Facts(replica.maintenance.retention.time_ms, limits, bases[0], bases[-1], size, 1 << 40)
     facts.topics = {1: TopicFacts(1, "all", [0], [1])} if machine.is_read else {}
     if planner.uses_segments(facts):
         facts.oldest_segments = oldest_segments = []

@@ -9,12 +9,13 @@ from typing import TYPE_CHECKING, Final
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.proto import service_pb2
+from quorumlog.proto.features import FLOOR_LEVEL
 from tests.explore.simulation.clients import Client
 
 if TYPE_CHECKING:
     from tests.explore.simulation.cluster import Cluster
 
-OLDER_LEVEL: Final = 1
+OLDER_LEVEL: Final = FLOOR_LEVEL
 CALL_S: Final = 3.0
 
 

@@ -26,6 +26,7 @@ from quorumlog.node.peers.router import Router
 from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.service.services import Services
+from quorumlog.proto.features import FLOOR_LEVEL
 from quorumlog.raft.base.errors import (
     EXIT_BUG,
     EXIT_DAMAGED,
@@ -87,6 +88,7 @@ class ObservedMachine(LogMachine):
         super().__init__(offset_indexes)
         self._node = node
         self.parts[FeatureLevel].newest = node.newest_level
+        self.parts[FeatureLevel].floor = min(node.newest_level, FLOOR_LEVEL)
 
     def apply(self, frame: Frame) -> Sequence[CommandResult]:
         results = super().apply(frame)

@@ -87,6 +87,7 @@ class RecordingMachine:
 
     is_read = True  # can anything be read?
     feature_level = newest_feature_level = 1
+    is_below_floor = False
 
 
 class Node(simulated_node.Node):

@@ -6,6 +6,7 @@ from google.protobuf.message import Message
 
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.node.config.retention_limits import RetentionLimits
+from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.proto import service_pb2
 from quorumlog.storage.log import LogOptions
 from tests.explore.simulation.clients import ATTEMPT_TIMEOUT_S, Client, Producer
@@ -20,8 +21,16 @@ SMALL = LogOptions(segment_bytes=64 << 10, segment_entries=20, reserve_bytes=64 
 class Play:
     """A cluster with a topic, and a producer that sends on request."""
 
-    def __init__(self, seed: int = 1, count: int = 3, retention: RetentionLimits | None = None) -> None:
+    def __init__(
+        self,
+        seed: int = 1,
+        count: int = 3,
+        retention: RetentionLimits | None = None,
+        level: int = NEWEST_LEVEL,
+    ) -> None:
         self.cluster = Cluster(count, seed, options=SMALL)
+        for node in self.cluster.nodes.values():
+            node.newest_level = level
         if retention is not None:
             self.cluster.retention = retention
         self.cluster.start()

@@ -10,7 +10,6 @@ from quorumlog.client import ProducerRecord
 from quorumlog.client.table import follower
 from quorumlog.node.cleaner import cleaner, planner
 from quorumlog.node.cleaner.rewrite_process import run_rewrites
-from quorumlog.node.machine import feature_level
 from quorumlog.node.machine.archive import redactions
 from quorumlog.node.raft_group.proposals import proposal_of
 from quorumlog.proto import entry_pb2
@@ -32,6 +31,7 @@ from tests.support.embedded.cleaning import (
     send,
     values,
 )
+from tests.support.older_level import older_level
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -374,19 +374,14 @@ async def test_many_topics_share_a_child_process(log, monkeypatch):
     assert cleaner_of(log).stats.failures == 0
 
 
-async def test_an_upgrade_frees_a_redaction_that_an_undo_holds(tmp_path, monkeypatch):
-    monkeypatch.setattr(cleaner, "BLOCKED_S", 0.0)
-    with pytest.MonkeyPatch.context() as older:
-        older.setattr(feature_level, "NEWEST_LEVEL", 2)
+async def test_a_compaction_of_level_2_can_be_undone_after_the_upgrade_and_a_redaction(tmp_path):
+    with older_level(2):
         async with quorumlog.open_async(tmp_path, settings=SETTINGS) as log:
             sent = await compact_by_mistake(log)
             await log.create_topic("other")
-            async with log.producer() as producer:
-                await producer.send("other", b"OTHER-SECRET")
-            await log.redact("other", 0, 0)
-            await until(lambda: "cluster upgrade" in alarms(log))
+            await log.append("other", b"OTHER-SECRET")
     async with quorumlog.open_async(tmp_path, settings=SETTINGS) as log:
-        assert await log.upgrade() == feature_level.NEWEST_LEVEL
+        await log.redact("other", 0, 0)
         await until(lambda: not is_on_disk(tmp_path, b"OTHER-SECRET"))
         await log.undo_compaction("orders")
         assert await values(log) == sent

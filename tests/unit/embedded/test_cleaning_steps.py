@@ -8,13 +8,13 @@ from functools import wraps
 import pytest
 
 import quorumlog
-from quorumlog.client import ProducerRecord, Unsupported
+from quorumlog.client import ProducerRecord
 from quorumlog.node.cleaner import planner
-from quorumlog.node.machine import feature_level
 from tests.explore.model.disk import KEYS
 from tests.explore.model.world import World
 from tests.support.embedded.cleaning import cleaner_of, fill, group_of, is_on_disk
 from tests.support.keys import write_keys
+from tests.support.older_level import older_level
 
 SETTINGS = {"log.segment_bytes": "64KiB", "log.segment_entries": 100}
 COMPACT = {"cleanup": "compact", "max_compaction_lag": "1s"}
@@ -59,10 +59,8 @@ async def two_values_each(log, partitions):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("level", [3, 4])
 @in_virtual_time
-async def test_only_dirty_partitions_are_rewritten_from_level_4(tmp_path, monkeypatch, level):
-    monkeypatch.setattr(feature_level, "NEWEST_LEVEL", level)
+async def test_only_dirty_partitions_are_rewritten(tmp_path):
     async with quorumlog.open_async(tmp_path, settings=SETTINGS) as log:
         await two_values_each(log, 48)
         await log.alter_topic("orders", **COMPACT)
@@ -74,8 +72,8 @@ async def test_only_dirty_partitions_are_rewritten_from_level_4(tmp_path, monkey
         await asyncio.sleep(10)
         assert await read(log) == [(p, 1 + (p == 7)) for p in range(48)]
         assert archived(log).records == 48
-        assert (stats.written_bytes - before < archived(log).size_bytes / 10) == (level == 4)
-        assert (archived(log).progress is None) == (level == 3)
+        assert stats.written_bytes - before < archived(log).size_bytes / 10
+        assert archived(log).progress is not None
 
 
 @pytest.mark.slow
@@ -153,10 +151,8 @@ async def test_a_key_rotation_rewrites_each_file_once_in_steps(tmp_path, monkeyp
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("level", [3, 4])
 @in_virtual_time
-async def test_the_size_limit_counts_all_files_of_a_segment_from_level_4(tmp_path, monkeypatch, level):
-    monkeypatch.setattr(feature_level, "NEWEST_LEVEL", level)
+async def test_the_size_limit_counts_all_files_of_a_segment(tmp_path):
     limit = 8 << 20
     async with quorumlog.open_async(tmp_path, settings=SETTINGS | {"log.retention_bytes": limit}) as log:
         await log.create_topic("orders", 500)  # each view lists every partition
@@ -165,14 +161,13 @@ async def test_the_size_limit_counts_all_files_of_a_segment_from_level_4(tmp_pat
                 await producer.send("orders", os.urandom(60_000))
         await asyncio.sleep(10)
         size = sum(path.stat().st_size for path in (tmp_path / "group-0" / "log").iterdir())
-        assert limit <= size
-        assert (size <= 1.05 * limit) == (level == 4), size / limit
+        assert limit <= size <= 1.05 * limit
 
 
 @pytest.mark.parametrize("is_replicated", [False, True], ids=["node setting", "cluster setting"])
 @in_virtual_time
 @pytest.mark.slow
-async def test_an_upgrade_retains_what_the_size_limit_retained(tmp_path, monkeypatch, is_replicated):
+async def test_an_upgrade_retains_what_the_size_limit_retained(tmp_path, is_replicated):
     key, limit = "log.retention_bytes", "256KiB"
     settings = {"log.segment_bytes": "64KiB"} | ({} if is_replicated else {key: limit})
 
@@ -183,26 +178,19 @@ async def test_an_upgrade_retains_what_the_size_limit_retained(tmp_path, monkeyp
     async def meaning(log):
         return next(each.help for each in await log.settings() if each.key == key)
 
-    with monkeypatch.context() as older:
-        older.setattr(feature_level, "NEWEST_LEVEL", 3)
-        async with quorumlog.open_async(tmp_path, settings=settings) as log:
-            if is_replicated:
-                await log.set_setting(key, limit)
+    with older_level(3):
+        async with quorumlog.open_async(tmp_path, settings={"log.segment_bytes": "64KiB"}) as log:
             await log.create_topic("orders", 500)  # each view lists every partition
-            async with log.producer() as producer:
-                for _ in range(40):
-                    await producer.send("orders", os.urandom(10_000))
-            before, usual_meaning = await retained(log), await meaning(log)
-            assert 0 < before < 40
+            for _ in range(40):
+                await log.append("orders", os.urandom(10_000))
     async with quorumlog.open_async(tmp_path, settings=settings) as log:
-        with pytest.raises(Unsupported):
-            await log.upgrade(4)
-        assert await log.upgrade() == feature_level.NEWEST_LEVEL
-        assert await retained(log) == before
+        if is_replicated:
+            await log.set_setting(key, limit)
+        before, old_meaning = await retained(log), await meaning(log)
+        assert 256 * 1024 // 10_000 <= before < 40, "only the segments count"
     async with quorumlog.open_async(tmp_path, settings=settings) as log:
         assert await retained(log) == before
-        assert await meaning(log) != usual_meaning
         await log.set_setting(key, "none")
         await log.set_setting(key, limit if is_replicated else "default")
         assert await retained(log) < before
-        assert await meaning(log) == usual_meaning
+        assert await meaning(log) != old_meaning

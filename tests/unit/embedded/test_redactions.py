@@ -4,7 +4,6 @@ import pytest
 
 import quorumlog
 from quorumlog.node.cleaner import cleaner
-from quorumlog.node.machine import feature_level
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.proto import entry_pb2
 from tests.support.embedded.cleaning import cleaner_of, group_of, passes, redact, send, values
@@ -13,9 +12,8 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture(params=[2, 3], ids=["level 2", "level 3"])
-async def log(request, tmp_path, monkeypatch):
-    monkeypatch.setattr(feature_level, "NEWEST_LEVEL", request.param)
+@pytest.fixture
+async def log(tmp_path, monkeypatch):
     monkeypatch.setattr(cleaner, "PAUSE_S", 0.02)
     async with quorumlog.open_async(tmp_path / "log", settings={"log.segment_entries": 20}) as log:
         yield log

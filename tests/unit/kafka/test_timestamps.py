@@ -2,21 +2,21 @@
 
 import asyncio
 import time
+from contextlib import nullcontext
 
 import pytest
 from kio.schema.errors import ErrorCode
 
 from quorumlog.client import AsyncClient, ProducerRecord
 from quorumlog.local.addresses import free_addresses
-from quorumlog.node.machine import feature_level
 from quorumlog.proto import batch_pb2, service_pb2
 from quorumlog.proto.batch import encode_columns
 from quorumlog.proto.methods import Method
-from tests.support.kafka.consumer_protocol import Member
 from tests.support.kafka.fetching import APPEND_TIME, LARGEST, ask
-from tests.support.kafka.wire import Record, Wire, batch, batches_of, creation, pairs, records_of
+from tests.support.kafka.wire import Record, batch, batches_of, pairs, records_of
 from tests.support.node.fixtures import start_node  # noqa: F401
 from tests.support.node.merged_batches import archive
+from tests.support.older_level import older_level
 
 DELTAS = 10, 500, 900, 20
 
@@ -29,13 +29,13 @@ def address():
 @pytest.mark.parametrize(
     "kind", ["native", "earlier client", "earlier node", "kafka", "kafka with a wrong maximum"]
 )
-async def test_a_record_in_the_middle_of_a_batch_is_found(start_node, address, monkeypatch, kind):  # noqa: F811
+async def test_a_record_in_the_middle_of_a_batch_is_found(start_node, address, kind):  # noqa: F811
     base_ms = 10**13  # in the future, where the append time is no upper bound
     if kind == "earlier node":
-        monkeypatch.setattr(feature_level, "NEWEST_LEVEL", 3)
         base_ms = 10**12
     times = [base_ms + each for each in DELTAS]
-    node = await start_node(kafka__listen=address)
+    with older_level(3) if kind == "earlier node" else nullcontext():
+        node = await start_node(kafka__listen=address)
     async with AsyncClient(node.address) as client, client.producer() as producer:
         await client.create_topic("t")
         if kind == "native":
@@ -90,50 +90,6 @@ async def test_log_append_time_replaces_the_timestamps_of_new_records(start_node
         await ask(address, check)
         await archive(client, "t")
         await ask(address, check)
-
-
-async def test_log_append_time_needs_feature_level_4(start_node, address, monkeypatch):  # noqa: F811
-    monkeypatch.setattr(feature_level, "NEWEST_LEVEL", 3)
-    await start_node(kafka__listen=address)
-    await ask(address, lambda wire: wire.create("first"))
-    topics = [creation("t", configs=APPEND_TIME)]
-    (refused,) = (await ask(address, lambda wire: wire.call("CreateTopics", 7, topics=topics))).topics
-    assert (refused.error_code, "cluster upgrade" in refused.error_message) == (
-        ErrorCode.invalid_config,
-        True,
-    )
-
-
-async def test_transactions_are_advertised_from_feature_level_4(start_node, address, monkeypatch):  # noqa: F811
-    def offered(wire):
-        keys = {each.api_key for each in wire.call("ApiVersions", 3).api_keys}
-        init = wire.call("InitProducerId", 4, transactional_id="tx", transaction_timeout=1_000)
-        return 26 in keys, init.error_code
-
-    monkeypatch.setattr(feature_level, "NEWEST_LEVEL", 3)
-    node = await start_node(kafka__listen=address)
-    await ask(address, lambda wire: wire.create("first"))
-    with Wire(address) as wire:
-        assert await asyncio.to_thread(offered, wire) == (
-            False,
-            ErrorCode.transactional_id_authorization_failed,
-        )
-        node.raft_group.machine.parts[feature_level.FeatureLevel].newest = 4
-        async with AsyncClient(node.address) as client:
-            await client.upgrade()
-        assert await asyncio.to_thread(wire.is_closed), "clients cache the versions"
-    assert await ask(address, offered) == (True, ErrorCode.none)
-
-
-async def test_the_consumer_protocol_needs_feature_level_5(start_node, address, monkeypatch):  # noqa: F811
-    monkeypatch.setattr(feature_level, "NEWEST_LEVEL", 4)
-    node = await start_node(kafka__listen=address)
-    await ask(address, lambda wire: wire.create("t"))
-    assert await ask(address, lambda wire: Member(wire).join()) == ErrorCode.unsupported_version
-    node.raft_group.machine.parts[feature_level.FeatureLevel].newest = 5
-    async with AsyncClient(node.address) as client:
-        await client.upgrade()
-    assert await ask(address, lambda wire: Member(wire).join()) == ErrorCode.none
 
 
 async def test_a_lookup_skips_a_malformed_batch(start_node, address):  # noqa: F811

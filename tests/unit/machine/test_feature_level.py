@@ -39,13 +39,15 @@ def test_the_first_entry_decides(node: MachineOnLog) -> None:
 
 
 def test_what_the_level_lacks_is_not_proposed(node: MachineOnLog) -> None:
-    node.entry(create("orders"), level=1)
+    node.entry(create("orders"), level=7)
     guarded = entry_pb2.Command(operations=together(expect_end(1, 0), append(1))[0])
+    assert node.machine.why_unsupported(guarded) is None
+    guarded.operations[0].guard.partition_count = 1
     refused = node.machine.why_unsupported(guarded)
     assert isinstance(refused, Refused)
     assert refused.reason is Reason.UNSUPPORTED
     assert "quorumlog cluster upgrade" in refused.message
-    node.entry(rise(2), level=1)
+    node.entry(rise(8), level=7)
     assert node.machine.why_unsupported(guarded) is None
 
 
@@ -57,12 +59,11 @@ def test_it_rises_and_never_falls(node: MachineOnLog) -> None:
     assert node.machine.feature_level == 2
 
 
-@pytest.mark.parametrize("newer", [together(expect_end(1, 0), append(1)), rise(2)])
-def test_an_older_build_stops_where_it_would_go_another_way(node: MachineOnLog, newer: Operations) -> None:
-    node.machine.parts[FeatureLevel].newest = 1
-    node.entry(create("orders"), level=1)
+def test_an_older_build_stops_where_it_would_go_another_way(node: MachineOnLog) -> None:
+    node.machine.parts[FeatureLevel].newest = NEWEST_LEVEL - 1
+    node.entry(create("orders"), level=NEWEST_LEVEL - 1)
     with pytest.raises(UnknownEntry):
-        node.entry(newer, level=1)
+        node.entry(rise(NEWEST_LEVEL), level=NEWEST_LEVEL - 1)
 
 
 def test_a_state_tells_its_level(node: MachineOnLog) -> None:

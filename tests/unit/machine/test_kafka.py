@@ -3,7 +3,6 @@
 import pytest
 
 from quorumlog.node.machine.group import offsets
-from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.producer import producers
 from quorumlog.node.machine.result import Refused
 from quorumlog.proto import entry_pb2 as pb
@@ -73,22 +72,6 @@ def test_a_producer_continues_in_a_topic_that_was_created_again(node):
     produce(node, 0, 5)
     node.one(delete(TOPIC))
     assert produce(node, 5, topic=outcome(node, create("orders")).topic_id) == 0
-
-
-@pytest.mark.parametrize(
-    "operation",
-    [
-        pb.Operation(open_producer=pb.OpenProducer(kafka=True)),
-        pb.Operation(sync_group=pb.SyncGroup()),
-        pb.Operation(commit_offsets=pb.CommitOffsets(generation=1)),
-        pb.Operation(commit_offsets=pb.CommitOffsets(deletes=True)),
-        pb.Operation(create_topic=pb.CreateTopic(settings=pb.TopicSettings(kafka_configs="{}"))),
-        pb.Operation(configure_topic=pb.ConfigureTopic(settings=pb.TopicSettings(kafka_batch_bytes=1))),
-    ],
-)
-def test_what_older_nodes_do_not_know_needs_level_3(node, operation):
-    machine: LogMachine = node.machine
-    assert machine.level_of(pb.Command(operations=[operation])) == 3
 
 
 class Classic:

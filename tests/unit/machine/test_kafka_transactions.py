@@ -326,23 +326,6 @@ def test_a_rewind_caps_the_times_of_transactions(cluster, limit):
     assert Instance(cluster, "new").started == OK
 
 
-@pytest.mark.parametrize(
-    "operation",
-    [
-        *({f"{each}_transaction": {}} for each in ("add_to", "end", "abort")),
-        {"init_transactions": {"name": "tx"}},
-        {"stage_offsets": {}},
-        {"append": {"topic_id": TOPIC, "transactional_id": "tx"}},
-        {"redact": {"topic_id": TOPIC, "rewrites": True}},
-    ],
-    ids=lambda operation: next(iter(operation)),
-)
-def test_feature_level_3_refuses_the_operations(tmp_path, operation):
-    with machine_on_log(tmp_path) as node:
-        command = pb.Command(operations=[operation])
-        assert Cluster(node, level=3).machine.why_unsupported(command).reason is Reason.UNSUPPORTED
-
-
 def random_step(rng, cluster, instances):
     name, number, machine = rng.choice("abcde"), rng.randrange(2), cluster.machine
     if name not in instances or rng.random() < 0.05:

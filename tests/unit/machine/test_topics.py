@@ -68,15 +68,6 @@ def test_a_topic_can_be_created_with_limits(node: MachineOnLog) -> None:
     assert found.settings == TopicSettings(retention_ms=3)
 
 
-def test_a_log_of_the_first_level_has_no_limits(node: MachineOnLog) -> None:
-    """An older node would take the topic, and not its limits."""
-    node.machine._level.level = 1
-    plain = pb.Operation(create_topic=pb.CreateTopic(name="t", partitions=1))
-    assert node.machine.why_unsupported(pb.Command(operations=[plain])) is None
-    plain.create_topic.settings.retention_ms = 1
-    assert reason(node.machine.why_unsupported(pb.Command(operations=[plain]))) is Reason.UNSUPPORTED
-
-
 def test_limits_partitions_and_starts_are_in_the_state(node: MachineOnLog, tmp_path: Path) -> None:
     node.one(append(1, [b"a", b"b"]))
     node.one(configure(retention_ms=5, retention_bytes=6, retention_records=7))

@@ -2,10 +2,11 @@
 
 import pytest
 
-from quorumlog.client import AsyncClient, InvalidRequest, PermissionDenied, QuorumlogError
-from quorumlog.node.machine.feature_level import FeatureLevel
+from quorumlog.client import AsyncClient, InvalidRequest, PermissionDenied
+from quorumlog.node.machine.feature_level import NEWEST_LEVEL, FeatureLevel
 from tests.support.certificates import TestAuthority
 from tests.support.node.access import tls_settings
+from tests.support.older_level import older_level
 
 ROLES = ["admin", "produce", "consume"]
 
@@ -17,9 +18,8 @@ def authority(tmp_path_factory):
 
 @pytest.fixture
 async def clients(start_node, authority):
-    """An operator, and a monitor without grants, at feature level 3."""
+    """An operator, and a monitor without grants."""
     node = await start_node(tls=authority.client("ops"), **tls_settings(authority, "n1"))
-    node.raft_group.machine.parts[FeatureLevel].begin(3)
     ops, monitor = (AsyncClient(node.address, tls=authority.client(name)) for name in ("ops", "monitor"))
     async with ops, monitor:
         await ops.grant("ops", ROLES)
@@ -30,7 +30,6 @@ async def clients(start_node, authority):
 
 async def test_a_monitor_sees_the_lag_in_its_scope(clients):
     ops, monitor = clients
-    await ops.upgrade()
     await ops.grant("monitor", ["describe"], topics=["pay"], groups=["payer"])
     async with ops.producer() as producer:
         await producer.send("pay", b"private")
@@ -46,7 +45,6 @@ async def test_a_monitor_sees_the_lag_in_its_scope(clients):
 
 async def test_a_monitor_sees_neither_jobs_nor_their_errors(clients):
     ops, monitor = clients
-    await ops.upgrade()
     await ops.grant("monitor", ["describe"])
     async with ops.queue("pay", group="payer", dead_letters="pay-dead", max_attempts=1) as queue:
         await queue.send(b"private")
@@ -62,7 +60,6 @@ async def test_a_monitor_sees_neither_jobs_nor_their_errors(clients):
 
 async def test_describing_a_topic_does_not_entitle_a_queues_creator_to_its_dead_letters(clients):
     ops, monitor = clients
-    await ops.upgrade()
     await ops.grant("monitor", ["describe"])
     await ops.grant("monitor", ROLES, topics=["pay*"], groups=["payer"])
     async with monitor.queue("pay", group="payer", dead_letters="pay-dead"):
@@ -72,26 +69,27 @@ async def test_describing_a_topic_does_not_entitle_a_queues_creator_to_its_dead_
             pass
 
 
-async def test_the_role_needs_feature_level_4(clients):
+async def test_the_role_is_built_in(clients):
     ops, _ = clients
-    for change in (ops.grant, ops.set_role):
-        with pytest.raises(QuorumlogError, match=r"describe requires feature level 4.*cluster upgrade"):
-            await change("monitor", ["describe"])
-    await ops.upgrade()
     await ops.set_role("monitor", ["describe"])
     with pytest.raises(InvalidRequest, match="role describe is built in"):
         await ops.set_role("describe", ["consume"])
 
 
-async def test_an_older_custom_role_of_that_name_keeps_its_grants_and_gets_no_new_ones(clients):
-    ops, monitor = clients
-    await ops.set_role("describe", ["consume"], topics=["pay"])
-    grant_id = await ops.grant("monitor", ["describe"])
-    await ops.upgrade()
-    assert (await monitor.check_access()).roles == ("consume",)
-    with pytest.raises(InvalidRequest, match="quorumlog role delete describe"):
-        await ops.grant("other", ["describe"])
-    await ops.revoke(grant_id)
-    await ops.delete_role("describe")
-    await ops.grant("monitor", ["describe"])
-    assert (await monitor.check_access()).roles == ("describe",)
+async def test_an_older_custom_role_of_that_name_keeps_its_grants_and_gets_no_new_ones(start_node, authority):
+    with older_level(3):
+        node = await start_node(tls=authority.client("ops"), **tls_settings(authority, "n1"))
+    ops, monitor = (AsyncClient(node.address, tls=authority.client(name)) for name in ("ops", "monitor"))
+    async with ops, monitor:
+        await ops.grant("ops", ROLES)
+        await ops.set_role("describe", ["consume"], topics=["pay"])
+        grant_id = await ops.grant("monitor", ["describe"])
+        node.raft_group.machine.parts[FeatureLevel].newest = NEWEST_LEVEL
+        await ops.upgrade()
+        assert (await monitor.check_access()).roles == ("consume",)
+        with pytest.raises(InvalidRequest, match="quorumlog role delete describe"):
+            await ops.grant("other", ["describe"])
+        await ops.revoke(grant_id)
+        await ops.delete_role("describe")
+        await ops.grant("monitor", ["describe"])
+        assert (await monitor.check_access()).roles == ("describe",)

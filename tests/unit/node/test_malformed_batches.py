@@ -14,7 +14,6 @@ from quorumlog.client import AsyncClient, InvalidRequest, UnreadableBatch
 from quorumlog.local.addresses import free_addresses, with_kafka
 from quorumlog.node import verify
 from quorumlog.node.cleaner import cleaner, planner
-from quorumlog.node.machine import feature_level
 from quorumlog.node.raft_group.proposals import proposal_of, propose_one, results_of
 from quorumlog.proto import batch_pb2, codec, entry_pb2
 from quorumlog.proto.batch import ENCODING_COLUMNS, ENCODING_KAFKA
@@ -166,14 +165,6 @@ async def test_a_batch_whose_codec_is_missing_is_not_malformed(log, monkeypatch)
     monkeypatch.setattr(codec, "zstandard_module", missing)
     with pytest.raises(InvalidRequest, match="zstandard is not installed"):
         await log.redact("orders", 0, 2)
-
-
-async def test_level_2_refuses_because_its_release_would_fail_to_read_the_partition(tmp_path, monkeypatch):
-    monkeypatch.setattr(feature_level, "NEWEST_LEVEL", 2)
-    async with quorumlog.open_async(tmp_path) as log:
-        await fill(log, group_of(log), KINDS["native"]())
-        with pytest.raises(InvalidRequest, match=r"feature level 3.*trim the partition before offset 3"):
-            await log.redact("orders", 0, 1)
 
 
 @pytest.mark.slow

@@ -20,7 +20,6 @@ from quorumlog.local.addresses import free_addresses
 from quorumlog.node import verify
 from quorumlog.node.cleaner import cleaner
 from quorumlog.node.http.search import scan
-from quorumlog.node.machine import feature_level
 from quorumlog.node.reading import encoder, reader, selection
 from quorumlog.proto import delays
 from quorumlog.proto.batch import ENCODING_COLUMNS, ENCODING_MERGED
@@ -192,18 +191,6 @@ async def test_a_clock_rewind_caps_the_times_inside_a_merged_batch(
     assert {each.append_time_ms for each in (await node.fetch(TOPIC, 0)).batches} == set(expected)
     assert (await client.offsets_for_time(TOPIC, to_ms))[0] == times.index(to_ms)
     assert (await client.offsets_for_time(TOPIC, to_ms + 1))[0] == len(times)
-
-
-@pytest.mark.slow
-async def test_nothing_is_merged_below_level_4(
-    start_node: StartNode, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(feature_level, "NEWEST_LEVEL", 3)
-    node = await start_node(log__reclaim_within="1s")
-    async with AsyncClient(node.address) as client:
-        await fill(client, 10)
-        await archive(client)
-    assert len((await node.fetch(TOPIC, 0, encodings=[ENCODING_MERGED])).batches) == 5
 
 
 @pytest.mark.slow

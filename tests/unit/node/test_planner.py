@@ -100,14 +100,10 @@ def test_an_undo_holds_its_segments_against_limits_and_moves():
         assert (move.undo.next_base, move.undo.pieces) == (40, [Piece([], [0], takes_log=True)])
 
 
-def test_at_level_2_an_undo_holds_even_segments_without_its_records():
-    """There any drop ends it."""
+def test_an_undo_holds_no_segment_without_its_records():
     archived = archive_of(next_base=40, before=NOT_ARCHIVED._replace(archived_ms=9000))
     facts = log_of(NO_REPLAY, topic_of(start=100, archived=archived), purges=[35])
     assert start_of(facts) == 40
-    plan = planner.plan(replace(facts, feature_level=2))
-    assert (plan.drop, plan.rewrites) == (None, [])
-    assert "cluster upgrade" in plan.blockers[0]
 
 
 def test_the_size_limit_takes_the_oldest_archive_files():
@@ -147,7 +143,7 @@ def test_a_purge_ends_the_active_segment_and_then_moves_everything_before_it():
 
 
 def test_a_purge_ends_the_active_segment_if_no_snapshot_follows_it():
-    facts = log_of(RetentionLimits(), purges=[35], feature_level=4)
+    facts = log_of(RetentionLimits(), purges=[35])
     assert not planner.plan(facts).rolls
     facts.oldest_segments[2] = facts.oldest_segments[2]._replace(is_boundary=False)
     assert planner.plan(facts).rolls
@@ -260,4 +256,3 @@ def test_moved_records_are_compacted_when_their_older_half_is_ready(lag_ms, is_d
         files=[file],
     )
     assert rewritten(facts) == [(1, True)] * is_due
-    assert rewritten(replace(facts, feature_level=2)) == [(1, True)] * (not lag_ms)
