@@ -295,7 +295,7 @@ _TABLE = (
         parse_rate,
         None,
         "rate of background checksum verification in MB/s; 0 disables it (default: 4 to 32, by data size)",
-        details="Fractions such as `12.5` are allowed. Without the [scrub](operations.md#verify-the-data), "
+        details="Fractions such as `12.5` are allowed. Without the [scrub](operations.md#data-verification), "
         "the node checks files only when it reads them.",
     ),
     Setting(

@@ -149,9 +149,8 @@ which are no longer read from the log. <sum> is the blake2b-8 of the whole file,
 
         manifest-<raft index>-<random>   the magic QLOGBKT, the message BucketManifest of entry.proto, and
                                          that message's masked crc (u32)
-        used-by-manifests                shows a node that this is the cluster's bucket. Release 0.3.0 takes
-                                         it for another cluster's claim, and deletes nothing
-        used-by-*                        the empty claims of 0.3.0
+        used-by-manifests                shows a node that this is the cluster's bucket
+        used-by-*                        empty claims, which clusters wrote before there were manifests
         <topic id>/refill-*              files of a backup, while `tiering repair` runs
 
     After the header come the message Stub of entry.proto and its masked crc (u32). The message has a crc

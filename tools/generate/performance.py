@@ -73,7 +73,7 @@ _TAILS = {
 _HEADLINES = {
     "One partition": _ONE_PARTITION,
     f"[Random keys over 100 partitions]({_KEYED_SECTION})": _KEYED,
-    "[99th percentile of that delivery](docs/reference/performance.md#the-tail-of-delivery)": _TAILS,
+    "[99th percentile of delivery](docs/reference/performance.md#the-tail-of-delivery)": _TAILS,
 }
 
 
@@ -198,13 +198,13 @@ def settings_table(run: dict[str, Any]) -> str:
 
 
 def tails_table(run: dict[str, Any]) -> str:
-    """Return the percentiles of delivery for each load and system, and where they come from."""
-    lines = ["| Case | System | Median | p99 | p99.9 |", "|---|---|--:|--:|--:|"]
+    """Return the tails of delivery, and where they come from. The keyed streams state the median."""
+    lines = ["| Case | System | p99 | p99.9 |", "|---|---|--:|--:|"]
     for result in run["cases"]:
         for name, side in {"quorumlog": result, "NATS": result["peers"]["nats"]}.items():
-            median, p999 = (number(side["figures"][each]) for each in ("median_ms", "p999_ms"))
+            p999 = number(side["figures"]["p999_ms"])
             p99 = f"**{number(side['value'])}** ({number(side['min'])} to {number(side['max'])})"
-            lines.append(f"| {result['case']} | {name} | {median} | {p99} | {p999} |")
+            lines.append(f"| {result['case']} | {name} | {p99} | {p999} |")
     repeated = sum(result["figures"]["repeated_rounds"] for result in run["cases"])
     (nats,) = {each for result in run["cases"] for each in _VERSION.findall(result["conditions"])}
     return "\n".join([*lines, "", source_of(run), f"The peer is {nats}. Repeated rounds: {repeated}.", ""])

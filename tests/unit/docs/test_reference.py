@@ -18,6 +18,15 @@ CODE = ("proto", "storage", "raft", "node", "quorumlog", "deploy", "examples", "
 BUILD_OUTPUT = {"__pycache__", "node_modules", "target"}
 
 
+def test_the_api_overview_lists_every_method_of_the_client_and_no_other():
+    page = (DOCS / "reference" / "api" / "index.md").read_text()
+    rows = [line.split("|") for line in page.splitlines() if line.startswith("| ")]
+    listed = {name for row in rows for name in re.findall(r"`([a-z_]+)`", row[2])}
+    members = [each for base in quorumlog.client.Client.__mro__ for each in vars(base).items()]
+    calls = {name for name, member in members if callable(member) or isinstance(member, property)}
+    assert listed == {name for name in calls if not name.startswith("_")}
+
+
 def test_every_public_name_is_in_the_api_reference():
     text = "".join(page.read_text() for page in (DOCS / "reference" / "api").glob("*.md"))
     modules = re.findall(r"automodule:: (\S+)", text)
