@@ -10,8 +10,11 @@ from quorumlog.node.config.level_support import FILE_NAME
 from quorumlog.node.service.upgrade import CHECK_S, TRIAL_MS
 from quorumlog.proto.features import FLOOR_LEVEL
 from quorumlog.proto.service_pb2 import StatusRequest
+from tests.compat.golden import unpack_cluster
+from tests.compat.previous import records
 from tests.compat.previous.build import CHECKOUT, next_build, released_build
-from tests.support.releases import switch
+from tests.support.load import Load, check_replica
+from tests.support.releases import lead, switch
 from tests.support.waiting import UNIT_S, eventually
 
 pytestmark = pytest.mark.slow
@@ -85,3 +88,29 @@ def test_an_upgrade_raises_a_pinned_level(tmp_path):
     released_build().python("-c", APPEND, str(tmp_path))
     with quorumlog.open(tmp_path, settings={"pin_feature_level": True}) as log:
         assert log.upgrade() == CHECKOUT.level
+
+
+def test_a_rolling_upgrade_from_a_lower_level_raises_it_to_the_floor(start_cluster, tmp_path):
+    old = released_build()
+    cluster = unpack_cluster("0.1.0/cluster", tmp_path, start_cluster)
+    switch(cluster, old, *cluster.nodes)
+    servers = cluster.bootstrap_servers
+    with Client(servers) as client:
+        client.create_topic("events")
+        with Load("load", servers, "events") as load:
+            lead(client, "n1")
+            switch(cluster, CHECKOUT, "n3")
+            load.wait_for_more(100)
+            with Client(cluster["n3"].client_address, route="any") as follower:
+                records.fill(follower, "forwarded")
+                records.resume(follower, "forwarded")
+                assert follower.status().feature_level == 1, "the old leader leaves it"
+            lead(client, "n3")
+            load.wait_for_more(100)
+            assert client.status().feature_level == FLOOR_LEVEL
+            switch(cluster, old, "n3")  # a rollback is still possible
+            load.wait_for_more(100)
+            promised = load.finish()
+        records.resume(client)
+        assert client.compare_replicas().equal
+    check_replica(cluster.replica("n3"), "events", promised)

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.entry import command_fragment, parse_entry
@@ -43,6 +44,23 @@ def test_the_floor_is_reached_in_one_step_with_a_member_down():
     play.send(3)
     play.end()
     assert is_raised(play), "the next level waits for a day"
+
+
+def test_a_missing_cluster_id_is_assigned_when_the_absent_member_returns():
+    play = Play(retention=RetentionLimits(size_bytes=1), level=1)
+    cluster = play.cluster
+    play.send(100)
+    cluster.run_until(lambda: all(node.consensus.log.first_index > 1 for node in cluster.members()))
+    birth_id = play.leader.machine.birth_id
+    install(play, ["n1", "n2"])
+    present = [cluster.nodes[name].machine for name in ("n1", "n2")]
+    for machine in present:
+        machine.birth_id = b""  # as in a snapshot of the first release
+    cluster.run_until(lambda: is_raised(play))
+    play.send()
+    assert [machine.birth_id for machine in present] == [b"", b""]
+    cluster.start(["n3"])
+    cluster.run_until(lambda: [machine.birth_id for machine in present] == [birth_id] * 2)
 
 
 def test_the_floor_is_reached_on_full_disks():
