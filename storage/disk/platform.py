@@ -25,7 +25,7 @@ _Preadv2: TypeAlias = Callable[[int, tuple[bytearray], int, int], int]
 
 
 class Platform(Protocol):
-    """The platform-specific file operations. storage.files.File specifies each of them."""
+    """The platform-specific file operations. storage.disk.files.File specifies each of them."""
 
     def fdatasync(self, descriptor: int) -> None:
         """Make the data durable, along with the size if it is needed to read the data."""

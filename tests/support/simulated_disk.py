@@ -1,4 +1,4 @@
-"""A disk in memory that forgets unsynced bytes: the fake twin of storage.files.OsFiles.
+"""A disk in memory that forgets unsynced bytes: the fake twin of storage.disk.files.OsFiles.
 
 It keeps two contents of every file, the page cache (which programs see) and the platter, and the same for
 names. Syncing copies the one to the other. A power loss takes as much as it may, adversarially:
@@ -352,7 +352,7 @@ class SimulatedDisk:
     # FileSystem
 
     def open(self, path: Path, *, create: bool = False, writable: bool = True) -> File:
-        """See storage.files."""
+        """See storage.disk.files."""
         self.call("create" if create else "open", path)
         inode = self.names.get(path)
         if create:
@@ -369,12 +369,12 @@ class SimulatedDisk:
         return SimulatedFile(self, inode, writable)
 
     def rename(self, source: Path, target: Path) -> None:
-        """See storage.files."""
+        """See storage.disk.files."""
         self.change(Step("rename", target, source=source.name))
         self._change_name(NameChange(target.parent, source, target, self.names[source]))
 
     def unlink(self, path: Path) -> None:
-        """See storage.files."""
+        """See storage.disk.files."""
         self.change(Step("unlink", path))
         if path not in self.names:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), str(path))
@@ -385,7 +385,7 @@ class SimulatedDisk:
         self.changes.append(change)
 
     def sync_directory(self, path: Path) -> None:
-        """See storage.files."""
+        """See storage.disk.files."""
         check_sync()
         self.change(Step("sync_directory", path))
         for change in self.changes:
@@ -394,7 +394,7 @@ class SimulatedDisk:
         self.changes = [change for change in self.changes if change.directory != path]
 
     def list(self, path: Path) -> list[DirectoryEntry]:
-        """See storage.files."""
+        """See storage.disk.files."""
         self.call("list", path)
         return [
             DirectoryEntry(each.name, partial(getattr, inode, "size"))
@@ -403,16 +403,16 @@ class SimulatedDisk:
         ]
 
     def exists(self, path: Path) -> bool:
-        """See storage.files."""
+        """See storage.disk.files."""
         self.call("exists", path)
         return path in self.names
 
     def make_directory(self, path: Path) -> None:
-        """See storage.files."""
+        """See storage.disk.files."""
         self.call("make_directory", path)
 
     def lock(self, path: Path) -> Lock | None:
-        """See storage.files."""
+        """See storage.disk.files."""
         self.call("lock", path)
         if path in self.locks:
             return None
@@ -421,7 +421,7 @@ class SimulatedDisk:
         return SimulatedLock(self, path)
 
     def is_open_to_others(self, path: Path) -> bool:
-        """See storage.files."""
+        """See storage.disk.files."""
         return False
 
     def release(self) -> None:
@@ -431,12 +431,12 @@ class SimulatedDisk:
         return usual
 
     def free_bytes(self, path: Path) -> int:
-        """See storage.files."""
+        """See storage.disk.files."""
         self.call("free_bytes", path)
         return UNLIMITED if self.capacity == UNLIMITED else max(0, self.capacity - self.used())
 
     def inodes(self, path: Path) -> Inodes:
-        """See storage.files."""
+        """See storage.disk.files."""
         return Inodes(max(0, self.inode_count - len(self.names)), self.inode_count)
 
 
@@ -457,11 +457,11 @@ class SimulatedLock:
         self._path = path
 
     def is_in_place(self) -> bool:
-        """See storage.files."""
+        """See storage.disk.files."""
         return self._disk.deleted.isdisjoint(self._path.parents)
 
     def release(self) -> None:
-        """See storage.files."""
+        """See storage.disk.files."""
         self._disk.locks.discard(self._path)
 
 
@@ -478,12 +478,12 @@ class SimulatedFile:
         return self._inode.path
 
     def pread(self, size: int, position: int) -> bytes:
-        """See storage.files."""
+        """See storage.disk.files."""
         self._disk.call("pread", self._path)
         return bytes(self._inode.cached[position : min(position + size, self._inode.size)])
 
     def pwritev(self, buffers: Sequence[Buffer], position: int) -> int:
-        """See storage.files."""
+        """See storage.disk.files."""
         assert self._writable, f"{self._path} was opened for reading"
         assert len(buffers) <= MAX_BUFFERS
         self._disk.call("pwritev", self._path)
@@ -503,7 +503,7 @@ class SimulatedFile:
         return taken
 
     def fdatasync(self) -> None:
-        """See storage.files."""
+        """See storage.disk.files."""
         self._sync("fdatasync")
         self._inode.store_pages()
 
@@ -516,12 +516,12 @@ class SimulatedFile:
             raise
 
     def fsync(self) -> None:
-        """See storage.files."""
+        """See storage.disk.files."""
         self._sync("fsync")
         self._inode.store_all()
 
     def allocate(self, position: int, size: int) -> None:
-        """See storage.files."""
+        """See storage.disk.files."""
         assert self._writable
         self._disk.change(Step("allocate", self._path, size, position))
         end = position + size
@@ -532,39 +532,39 @@ class SimulatedFile:
             self._inode.resize(end)
 
     def truncate(self, size: int) -> None:
-        """See storage.files."""
+        """See storage.disk.files."""
         assert self._writable
         self._disk.change(Step("truncate", self._path, size))
         self._inode.resize(size)
 
     def forget_cache(self) -> None:
-        """See storage.files."""
+        """See storage.disk.files."""
         self._disk.call("forget_cache", self._path)
         self._inode.forget_clean()
 
     def size(self) -> int:
-        """See storage.files."""
+        """See storage.disk.files."""
         self._disk.call("size", self._path)
         return self._inode.size
 
     def pread_cached(self, size: int, position: int) -> bytes | None:
-        """See storage.files: always a miss, so that every read can meet a fault."""
+        """See storage.disk.files: always a miss, so that every read can meet a fault."""
         return None
 
     def is_linked(self) -> bool:
-        """See storage.files."""
+        """See storage.disk.files."""
         return self._disk.names.get(self._inode.path) is self._inode
 
     def is_at(self, path: bytes) -> bool:
-        """See storage.files."""
+        """See storage.disk.files."""
         return False
 
     def map(self, size: int) -> memoryview:
-        """See storage.files."""
+        """See storage.disk.files."""
         self._disk.call("map", self._path)
         assert 0 < size <= self._inode.size, f"a map of {size} of {self._inode.size} bytes would kill"
         return memoryview(self._inode.cached)[:size].toreadonly()
 
     def stamp(self) -> Stamp:
-        """See storage.files."""
+        """See storage.disk.files."""
         return Stamp(self._inode.number, 1)

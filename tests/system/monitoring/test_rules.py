@@ -41,7 +41,7 @@ def test_promtool_accepts_rules_that_are_faster(faster: int, tmp_path: Path) -> 
     rules = tmp_path / "quorumlog.rules.yml"
     rules.write_text(rule_file("https://wiki.example/runbooks.html", faster))
     promtool("check", "rules", rules)
-    assert "runbook_url: 'https://wiki.example/runbooks.html#quorumlognoleader'" in rules.read_text()
+    assert "runbook_url: https://wiki.example/runbooks.html#quorumlognoleader\n" in rules.read_text()
 
 
 @pytest.mark.quick
