@@ -10,6 +10,7 @@ MIB: Final = 1024 * 1024
 NO_FORWARD: Final = "x-no-forward"  # "1": a follower rejects a write instead of forwarding it
 CLUSTER_NAME: Final = "x-cluster"  # a node of a cluster with another name refuses the call
 CLUSTER_ID: Final = "x-cluster-id-bin"  # likewise for a cluster with another birth id
+CLIENT_RELEASE: Final = "x-client-release"  # of the Python client; see release.py
 CALLER: Final = "x-caller-bin"  # between nodes: the client for whom a call is forwarded
 REQUEST_ID: Final = "x-request-id"  # names the call in the logs of the nodes
 

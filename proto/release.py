@@ -7,6 +7,7 @@ decides, and no code needs a fallback for an older release than OLDEST_RELEASE.
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import Final
 
 RELEASE: Final = "0.9.0"  # as in pyproject.toml; a frozen application has no package metadata to read it from
@@ -32,6 +33,7 @@ def too_old(who: str, release: str) -> str:
     )
 
 
+@lru_cache(maxsize=8)  # a node checks every gRPC call of a Python client
 def _number(release: str) -> tuple[int, ...]:
     """Return the major and minor version. Text without them sorts before every release."""
     found = _MAJOR_MINOR.match(release)

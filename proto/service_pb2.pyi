@@ -284,30 +284,6 @@ class FetchRequest(_message.Message):
     require_current: bool
     def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_wait_ms: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., as_stored: bool = ..., encodings: _Optional[_Iterable[int]] = ..., require_current: bool = ...) -> None: ...
 
-class ConsumeRequest(_message.Message):
-    __slots__ = ("topic", "partition", "offset", "max_bytes", "consistency", "until_end", "topic_id", "after", "encodings", "require_current")
-    TOPIC_FIELD_NUMBER: _ClassVar[int]
-    PARTITION_FIELD_NUMBER: _ClassVar[int]
-    OFFSET_FIELD_NUMBER: _ClassVar[int]
-    MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
-    CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
-    UNTIL_END_FIELD_NUMBER: _ClassVar[int]
-    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
-    AFTER_FIELD_NUMBER: _ClassVar[int]
-    ENCODINGS_FIELD_NUMBER: _ClassVar[int]
-    REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
-    topic: str
-    partition: int
-    offset: int
-    max_bytes: int
-    consistency: Consistency
-    until_end: bool
-    topic_id: int
-    after: _containers.RepeatedScalarFieldContainer[bytes]
-    encodings: _containers.RepeatedScalarFieldContainer[int]
-    require_current: bool
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., max_bytes: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., until_end: bool = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., encodings: _Optional[_Iterable[int]] = ..., require_current: bool = ...) -> None: ...
-
 class FetchResponse(_message.Message):
     __slots__ = ("batches", "high_watermark", "start_offset", "next_offset", "deletes_since", "throttled_ms", "token")
     BATCHES_FIELD_NUMBER: _ClassVar[int]
@@ -822,20 +798,22 @@ class Figures(_message.Message):
     def __init__(self, records_out: _Optional[_Mapping[int, int]] = ..., bytes_out: _Optional[_Mapping[int, int]] = ..., queues: _Optional[_Iterable[_Union[Figures.Queue, _Mapping]]] = ...) -> None: ...
 
 class WireHello(_message.Message):
-    __slots__ = ("version", "client_id", "cluster", "cluster_id", "node_id", "authorization")
+    __slots__ = ("version", "client_id", "cluster", "cluster_id", "node_id", "authorization", "release")
     VERSION_FIELD_NUMBER: _ClassVar[int]
     CLIENT_ID_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     AUTHORIZATION_FIELD_NUMBER: _ClassVar[int]
+    RELEASE_FIELD_NUMBER: _ClassVar[int]
     version: int
     client_id: str
     cluster: str
     cluster_id: bytes
     node_id: str
     authorization: str
-    def __init__(self, version: _Optional[int] = ..., client_id: _Optional[str] = ..., cluster: _Optional[str] = ..., cluster_id: _Optional[bytes] = ..., node_id: _Optional[str] = ..., authorization: _Optional[str] = ...) -> None: ...
+    release: str
+    def __init__(self, version: _Optional[int] = ..., client_id: _Optional[str] = ..., cluster: _Optional[str] = ..., cluster_id: _Optional[bytes] = ..., node_id: _Optional[str] = ..., authorization: _Optional[str] = ..., release: _Optional[str] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
     __slots__ = ("cluster", "leader_id", "term", "nodes", "sync_policy", "cluster_id", "raft_group", "feature_level", "login_addresses", "forwards_to_members", "figures", "stale", "addresses")

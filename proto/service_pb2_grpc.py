@@ -49,11 +49,6 @@ class LogStub(object):
                 request_serializer=quorumlog_dot_proto_dot_service__pb2.FetchRequest.SerializeToString,
                 response_deserializer=quorumlog_dot_proto_dot_service__pb2.FetchResponse.FromString,
                 _registered_method=True)
-        self.Consume = channel.unary_stream(
-                '/quorumlog.v1.Log/Consume',
-                request_serializer=quorumlog_dot_proto_dot_service__pb2.ConsumeRequest.SerializeToString,
-                response_deserializer=quorumlog_dot_proto_dot_service__pb2.FetchResponse.FromString,
-                _registered_method=True)
         self.FetchStream = channel.stream_stream(
                 '/quorumlog.v1.Log/FetchStream',
                 request_serializer=quorumlog_dot_proto_dot_service__pb2.FetchStreamRequest.SerializeToString,
@@ -95,13 +90,6 @@ class LogServicer(object):
 
     def Fetch(self, request, context):
         """Returns the batches at an offset, waiting up to `max_wait_ms` if there are none yet.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
-    def Consume(self, request, context):
-        """Streams batches from an offset, and waits for new ones at the end.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -151,11 +139,6 @@ def add_LogServicer_to_server(servicer, server):
             'Fetch': grpc.unary_unary_rpc_method_handler(
                     servicer.Fetch,
                     request_deserializer=quorumlog_dot_proto_dot_service__pb2.FetchRequest.FromString,
-                    response_serializer=quorumlog_dot_proto_dot_service__pb2.FetchResponse.SerializeToString,
-            ),
-            'Consume': grpc.unary_stream_rpc_method_handler(
-                    servicer.Consume,
-                    request_deserializer=quorumlog_dot_proto_dot_service__pb2.ConsumeRequest.FromString,
                     response_serializer=quorumlog_dot_proto_dot_service__pb2.FetchResponse.SerializeToString,
             ),
             'FetchStream': grpc.stream_stream_rpc_method_handler(
@@ -259,33 +242,6 @@ class Log(object):
             target,
             '/quorumlog.v1.Log/Fetch',
             quorumlog_dot_proto_dot_service__pb2.FetchRequest.SerializeToString,
-            quorumlog_dot_proto_dot_service__pb2.FetchResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def Consume(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_stream(
-            request,
-            target,
-            '/quorumlog.v1.Log/Consume',
-            quorumlog_dot_proto_dot_service__pb2.ConsumeRequest.SerializeToString,
             quorumlog_dot_proto_dot_service__pb2.FetchResponse.FromString,
             options,
             channel_credentials,

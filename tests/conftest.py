@@ -44,8 +44,9 @@ check_syncs()
 enforce()  # every change of an object with invariants is checked
 
 
-def pytest_configure() -> None:
-    """Hear Ctrl-C, also if a shell has started the tests in the background: it lets them ignore SIGINT."""
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "fake_nodes: see tests/support/client/clusters.py")
+    # Hear Ctrl-C, also if a shell has started the tests in the background: it lets them ignore SIGINT.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
 

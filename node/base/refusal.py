@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from quorumlog.node.machine.result import Refused
 from quorumlog.proto.reason import Reason
+from quorumlog.proto.release import why_too_old
 
 
 class Refusal(Exception):
@@ -18,6 +19,12 @@ class Refusal(Exception):
     def of(cls, refused: Refused) -> Refusal:
         """Return the exception for a Refused result."""
         return cls(refused.reason, refused.message, **dict(refused.metadata))
+
+
+def check_release(release: str) -> None:
+    """Raise Refusal if a client names a release that is too old. Most clients name none."""
+    if release and (problem := why_too_old("the client", release)):
+        raise Refusal(Reason.UNSUPPORTED, problem)
 
 
 def shutting_down() -> Refusal:

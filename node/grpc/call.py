@@ -9,7 +9,7 @@ from typing import Final, TypeAlias, cast
 
 import grpc
 
-from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.refusal import Refusal, check_release
 from quorumlog.node.grpc.auth import current_access
 from quorumlog.node.grpc.channel_retries import PREVIOUS_ATTEMPTS, final_status, with_failures_in_doubt
 from quorumlog.node.grpc.intake import Intake
@@ -23,7 +23,7 @@ from quorumlog.node.requests.response_budget import ResponseBudget, ResponseSlot
 from quorumlog.node.requests.runner import CallRunner
 from quorumlog.proto.methods import Method
 from quorumlog.proto.pipeline import ACCEPTS_GROUPS, STREAM_ID
-from quorumlog.proto.protocol import NODE
+from quorumlog.proto.protocol import CLIENT_RELEASE, NODE
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.tasks import spawn
 
@@ -50,6 +50,7 @@ class GrpcCall:
         "_may_retry",
         "_method",
         "_owner",
+        "_release_of_client",
         "_runner",
         "_slot",
         "_take",
@@ -87,6 +88,7 @@ class GrpcCall:
         self._writing: asyncio.Task[None] | None = None  # of `try_write`, until it has succeeded
         self._owner: str | None = None
         self._client = ""  # the original client of a forwarded call
+        self._release_of_client = ""
         self._access = current_access()
         self.caller: Caller = self._access or ANYONE
         self.may_forward = True
@@ -113,6 +115,8 @@ class GrpcCall:
                 self.cluster = value
             elif key == CLUSTER_ID:
                 self.cluster_id = value
+            elif key == CLIENT_RELEASE:
+                self._release_of_client = str(value)
             elif key == PREVIOUS_ATTEMPTS:
                 self.is_resent = method is not None and method.is_write
         if is_from_node and intake is not None:
@@ -142,8 +146,9 @@ class GrpcCall:
         self._slot = await self._budget.reserve(size)
 
     def admit(self, method: Method, request: bytes) -> None:
-        """Raise Refusal if the node is not serving, or if the client expects a different cluster."""
+        """Raise Refusal if the node is not serving, or the client is too old or expects another cluster."""
         note_message(request)
+        check_release(self._release_of_client)
         self._runner.admit(self.cluster, self.cluster_id, method=method)
 
     async def respond(self, response: bytes | None) -> None:

@@ -6,7 +6,6 @@ import asyncio
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from importlib import metadata
 
 import grpc
 
@@ -21,6 +20,7 @@ from quorumlog.node.service.cluster import sorted_members
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import Method
+from quorumlog.proto.release import RELEASE
 from quorumlog.raft.base.status import PeerState, Role
 
 _FIGURES_S = 1.0  # how long a sample for the status page waits for a peer
@@ -49,7 +49,7 @@ class StatusCollector:
         self._client_address = client_address
         self._describe_host = describe_host
         self._started = time.monotonic()
-        self.version = metadata.version("quorumlog")
+        self.version = RELEASE
         self.http_address = ""  # advertised; empty: nothing is served over HTTP
         self.wire_address = ""  # advertised; empty if the fast wire is off
         self.login_address = ""  # advertised; empty if the login port is off
@@ -247,7 +247,7 @@ def _complete_lags(nodes: Sequence[service_pb2.NodeStatus]) -> None:
 
 def _peer_status(peer: PeerState, last_index: int) -> service_pb2.PeerStatus:
     lag = lag_of(peer, last_index)
-    bound = last_index if peer.state else 0  # older clients must not take the peer for caught up
+    bound = last_index if peer.state else 0  # a reader that ignores `lag_unknown` sees a lag
     return service_pb2.PeerStatus(
         node_id=peer.node_id,
         connected=peer.connected,

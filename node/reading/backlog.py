@@ -34,7 +34,7 @@ from quorumlog.proto.batch import ENCODING_KAFKA
 from quorumlog.storage.errors import StorageError
 from quorumlog.storage.format.offset_index import PackedRows
 
-NO_END: Final = 2**64 - 1
+NO_END: Final = 2**64  # beyond every offset that a request can name
 
 # A turn has no more partitions that were new or caught up. A new consumer of a thousand then gets its first
 # records sooner, and decodes them while the node selects the next.

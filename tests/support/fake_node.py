@@ -11,6 +11,8 @@ from __future__ import annotations
 
 import asyncio
 import enum
+import os
+import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, field
@@ -24,9 +26,12 @@ from google.rpc import error_details_pb2, status_pb2
 from grpc_status import rpc_status
 
 from quorumlog.local.addresses import free_ports
+from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2, service_pb2_grpc
 from quorumlog.proto.batch import BatchError, check_batch_header
+from quorumlog.proto.packed import topic_batches
 from quorumlog.proto.protocol import FETCHED_BATCH_BYTES, FETCHED_PARTITION_BYTES
+from quorumlog.proto.release import RELEASE
 from tests.support.fake_wire import FakeWire, WireContext
 from tests.support.tokens import raft_index_of, token_of
 
@@ -125,7 +130,7 @@ class FakeCluster:
     def __init__(self, *, has_wire: bool = False) -> None:
         """`has_wire`: nodes announce the fast wire as well."""
         self.has_wire = has_wire
-        self.is_older = False  # its nodes are before 0.7.0: they have no FetchStream, and ignore `bounds_of`
+        self.cluster_id = os.urandom(16)
         self.topics: dict[str, list[Partition]] = {}
         self.topic_ids: dict[str, int] = {}
         self.producers: dict[int, int] = {}  # id -> epoch
@@ -158,6 +163,10 @@ class FakeCluster:
         if partition >= len(self.topics[topic]):
             raise Refused("UNKNOWN_PARTITION", grpc.StatusCode.NOT_FOUND)
         return self.topics[topic][partition]
+
+    async def batches(self, topic: str, partition: int = 0) -> list[Stored]:
+        """Return the stored batches of a partition."""
+        return self.topics[topic][partition].batches
 
     def append(self, batch: service_pb2.TopicBatch) -> service_pb2.ProduceResult:
         """Append, or answer a repeat with its first result, or refuse."""
@@ -214,6 +223,7 @@ class FakeNode:
         self.cluster = cluster
         self.node_id = node_id
         self.address = ""
+        self.release = RELEASE
         self.faults: deque[Fault] = deque()
         # On a fetch stream, DATA_LOSS fails one partition, and any other fault ends the stream.
         self.fetch_faults: deque[Refused] = deque()
@@ -313,8 +323,8 @@ class FakeNode:
             raise Refused("", grpc.StatusCode.UNAVAILABLE)
         if fault is Fault.NOT_LEADER:
             raise self.not_leader()
-        response = service_pb2.ProduceResponse(correlation=request.correlation)
-        for batch in request.batches:
+        response = service_pb2.ProduceResponse(correlation=request.correlation, accepts_packed=True)
+        for batch in batches_in(request):
             response.results.append(self._produce_batch(batch, fault))
         if fault is Fault.DROP_AFTER:
             raise Refused("", grpc.StatusCode.UNAVAILABLE)
@@ -330,6 +340,11 @@ class FakeNode:
         except Refused as refused:
             return service_pb2.ProduceResult(failure=refused.failure())
         return result
+
+
+def batches_in(request: service_pb2.ProduceRequest) -> list[service_pb2.TopicBatch]:
+    """Return the batches of a request, packed or not."""
+    return list(topic_batches(request.packed) if request.HasField("packed") else request.batches)
 
 
 _SIZES = (
@@ -415,8 +430,12 @@ class _Log(service_pb2_grpc.LogServicer):
         try:
             for query in request.queries:
                 partition = self._cluster.partition(request.topic, query.partition, request.topic_id)
-                response.answers.add(partition=query.partition, offset=_offset(partition, query))
-            for topic in () if self._cluster.is_older else request.bounds_of:
+                answer = response.answers.add(partition=query.partition, offset=_offset(partition, query))
+                if query.last_records:  # its batches have no gaps
+                    end = min(query.before or answer.offset, answer.offset)
+                    answer.offset, answer.uncounted = max(partition.start_offset, end - query.last_records), 0
+                response.partitions = len(self._cluster.topics[request.topic])
+            for topic in request.bounds_of:
                 self._cluster.partition(topic, 0)
                 response.bounds.add(
                     topic=topic,
@@ -441,44 +460,7 @@ class _Log(service_pb2_grpc.LogServicer):
         except Refused as refused:
             await _abort(context, refused)
 
-    async def Consume(self, request: Any, context: Any) -> AsyncIterator[Any]:
-        self._node.streams += 1
-        try:
-            async for response in self._consume(request, context):
-                yield response
-        finally:
-            self._node.streams -= 1
-
-    async def _consume(self, request: Any, context: Any) -> AsyncIterator[Any]:
-        self._node.asked_for(request)
-        offset = request.offset
-        if self._node.stalled:
-            await asyncio.Event().wait()
-        accepted = False
-        try:
-            while True:
-                if self._node.fetch_faults:
-                    raise self._node.fetch_faults.popleft()
-                partition = self._cluster.partition(request.topic, request.partition, request.topic_id)
-                _check_offset(partition, offset)
-                if not accepted:
-                    await context.send_initial_metadata((("x-accepted", "1"),))
-                    accepted = True
-                changed = self._cluster.changed
-                batches = _batches_from(partition, offset, self._node.fetch_limit)
-                if not batches or self._node.stalled:
-                    await changed.wait()
-                    continue
-                offset = batches[-1].base_offset + batches[-1].header.span
-                yield _answer(self._cluster, partition, batches)
-        except Refused as refused:
-            await _abort(context, refused)
-
     async def FetchStream(self, requests: AsyncIterator[Any], context: Any) -> AsyncIterator[Any]:
-        if self._cluster.is_older:
-            if isinstance(context, WireContext):
-                context.refuse(Refused("UNSUPPORTED", grpc.StatusCode.UNIMPLEMENTED))
-            await context.abort(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
         stream = _FetchStream(self._node)
         self._node.streams += 1
         receiving = asyncio.create_task(stream.receive(requests))
@@ -659,7 +641,16 @@ class _Cluster(service_pb2_grpc.ClusterServicer):
         if self._node.stalled:
             await asyncio.Event().wait()
         await asyncio.sleep(self._node.status_delay_s)
-        response = service_pb2.StatusResponse(cluster="fake", leader_id=cluster.leader or "", term=1)
+        response = service_pb2.StatusResponse(
+            cluster="fake",
+            cluster_id=cluster.cluster_id,
+            leader_id=cluster.leader or "",
+            term=1,
+            feature_level=NEWEST_LEVEL,
+            forwards_to_members=True,
+        )
+        for node_id, node in cluster.nodes.items():
+            response.addresses.add(node_id=node_id, client=node.address, wire=node.wire_address)
         for node in [self._node] if request.local else cluster.nodes.values():
             response.nodes.add(
                 node_id=node.node_id,
@@ -671,7 +662,11 @@ class _Cluster(service_pb2_grpc.ClusterServicer):
                 commit_index=cluster.raft_index,
                 applied_index=cluster.raft_index,
                 members=self._members(),
-                feature_level_max=2,
+                feature_level_max=NEWEST_LEVEL,
+                version=node.release,
+                cluster_id=cluster.cluster_id,
+                clock_ms=time.time_ns() // 1_000_000,
+                request_budget_bytes=128 << 20,
                 peers=self._peers() if node.leads else (),
             )
         return response

@@ -30,6 +30,7 @@ from quorumlog.raft.base.stages import Stage
 from quorumlog.raft.base.status import PeerState, RaftCounters, RaftStatus, Role, ScrubStatus
 from quorumlog.raft.base.supervisor import Supervisor
 from quorumlog.raft.event_loop import LoopWatch
+from quorumlog.raft.loop_guard import blocking_allowed
 from quorumlog.raft.membership import encode
 from quorumlog.raft.proposals import Outcome
 from quorumlog.storage.format import KIND_COMMANDS, KIND_MEMBERSHIP, KIND_NO_OP, STARTS_SEGMENT
@@ -417,8 +418,9 @@ class LocalConsensus:
         return results
 
     def _store(self, frame: Frame) -> Sequence[object]:
-        self.log.append([frame])
-        self.log.sync()
+        with blocking_allowed():  # an embedded log, whose engine is real, may share the event loop
+            self.log.append([frame])
+            self.log.sync()
         self.entries.append(frame)
         return self._apply(frame)
 

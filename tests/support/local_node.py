@@ -34,6 +34,7 @@ from quorumlog.proto.batch import encode_values
 from quorumlog.raft.consensus import Consensus
 from quorumlog.storage.log import Log
 from tests.support.local_consensus import LocalConsensus
+from tests.support.node.fetch_stream import PartitionStream
 
 TIMEOUT_S = 20.0  # of a call that is expected to be answered at once
 
@@ -161,14 +162,14 @@ class LocalNode:
         return response.results[0]
 
     async def open_streams(self, topic: str, count: int) -> list:
-        """Return Consume calls that the node has admitted. The topic must have a record.
+        """Return fetch streams that the node has admitted. The topic must have a record.
 
         gRPC still counts a call for a moment after its response, so a call within the limit may be refused.
         """
         streams = []
         async with asyncio.timeout(TIMEOUT_S):
             while len(streams) < count:
-                stream = self.log.Consume(service_pb2.ConsumeRequest(topic=topic))
+                stream = PartitionStream(self.log, topic)
                 try:
                     await stream.read()
                 except grpc.aio.AioRpcError as error:

@@ -9,7 +9,7 @@ import ssl
 from google.protobuf.message import Message
 
 from quorumlog.proto import service_pb2
-from quorumlog.proto.methods import BY_PATH
+from quorumlog.proto.methods import BY_PATH, Method
 from quorumlog.proto.wire.frames import CALL_HEADER, HEADER, VERSION, Frame, Kind
 
 
@@ -29,7 +29,7 @@ class RawWire:
         made = cls(*await asyncio.open_connection(host, int(port), ssl=tls, limit=1 << 25))
         if greets:
             made.hello()
-            assert (await made.read()) == Frame(Kind.HELLO, 0, b"")
+            assert (await made.read()).kind == Kind.HELLO
         return made
 
     def hello(self, **fields: object) -> None:
@@ -51,6 +51,11 @@ class RawWire:
         """Begin a call."""
         header = CALL_HEADER.pack(BY_PATH[method].number, 0, timeout_ms)
         self.send(kind, number, header + request.SerializeToString())
+
+    def follow(self, number: int, request: service_pb2.FetchStreamRequest) -> None:
+        """Open a fetch stream, and send its first request."""
+        self.begin(number, Method.FETCH_STREAM, service_pb2.FetchStreamRequest(), kind=Kind.OPEN)
+        self.send(Kind.MESSAGE, number, request.SerializeToString())
 
     async def read(self) -> Frame:
         """Return the next frame that is not about the leader. Raises IncompleteReadError at the end."""

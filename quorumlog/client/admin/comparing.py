@@ -56,7 +56,7 @@ class Comparison:
     last_index: int = 0  #: The Raft index of the last compared entry; 0 if there was none.
     #: The nodes that could not be compared to the end, each with its last compared entry (0: none).
     incomplete: dict[str, int] = field(default_factory=dict)
-    #: The number of archive files checked, by node id. Nodes before 0.3.0 cannot check them, and are absent.
+    #: The number of archive files checked, by node id.
     archive_files: dict[str, int] = field(default_factory=dict)
     #: The corrupt or missing archive files, by node id and file name, or URL for an object of tiered storage.
     archive_damage: dict[str, dict[str, str]] = field(default_factory=dict)

@@ -206,7 +206,7 @@ class NodeStatus:
     members: tuple[Member, ...]  #: The membership according to this node's log.
     not_voting: str  #: Why the node does not vote; empty if it does.
     http_address: str = ""  #: The advertised HTTP address; empty if HTTP is disabled.
-    clock_ms: int = 0  #: The node's wall clock; 0 if it is too old to report this and the later fields.
+    clock_ms: int = 0  #: The node's wall clock.
     disk_free_bytes: int = 0  #: The free space on the log's disk.
     disk_total_bytes: int = 0  #: The size of that disk; 0 if unknown.
     fsync_count: int = 0  #: The number of fsyncs since the node started.
@@ -223,7 +223,7 @@ class NodeStatus:
     kafka_addresses: tuple[str, ...] = ()  #: The advertised addresses for Kafka clients, if it serves them.
     stale: str = ""  #: Why the node is not fit to serve reads; empty if it is.
     external_address: str = ""  #: The address for clients outside the cluster's network, if it has one.
-    request_budget_bytes: int = 0  #: The memory for requests; 0 if too old to report this and later fields.
+    request_budget_bytes: int = 0  #: The memory for requests.
     request_bytes: int = 0  #: How much of that memory is in use.
     requests_waiting: int = 0  #: How many connections and gRPC calls wait for that memory.
     queue_delay_us: int = 0  #: How long the oldest queued request has waited, in microseconds.

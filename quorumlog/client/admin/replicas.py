@@ -124,8 +124,7 @@ async def compare_nodes(
             no_answer[node_id] = error.message
             continue
         sums[node_id] = _segments(found)
-        if found and found[-1].archive_checked:
-            archive_files[node_id] = sum(bool(each.archive_file) and not each.is_remote for each in found)
+        archive_files[node_id] = sum(bool(each.archive_file) and not each.is_remote for each in found)
         remote_files += sum(each.is_remote for each in found)
         if damage := {each.archive_file: each.error for each in found if each.archive_file and each.error}:
             archive_damage[node_id] = damage

@@ -58,7 +58,7 @@ async def check_plan(connection: Connection, plan: TrimPlan, name: str, partitio
         raise errors.InvalidRequest(f"before: expected a plan for {name}, got one for {plan.topic.name}")
     if partition is not None:
         raise errors.InvalidRequest("partition: a plan has its own partitions; pass this to the dry run")
-    # A leader before 0.7.0 ignores the request's id, and another cluster may have given out the same one.
+    # The leader checks the id too, but another cluster may have given out the same one.
     if (await current_topic(connection, name, plan.topic.topic_id)).created_ms != plan.topic.created_ms:
         raise replaced(name)
 

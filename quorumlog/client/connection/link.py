@@ -23,6 +23,7 @@ from quorumlog.proto.records_private_pb2 import ConsumeRecordsRequest
 
 _SLOWEST_BYTES_PER_S: Final = 64_000  # half of 1 Mbit/s: the link may be shared
 SMALL_BYTES: Final = 16_000  # smaller payloads get no extra time
+NODE_RELEASE: Final = "release"  # in the metadata of the error for a node that is too old
 
 
 class Leader(NamedTuple):
@@ -50,10 +51,6 @@ class ResponseStream(Protocol):
 
     def cancel(self) -> None:
         """End the stream, and make a waiting read() raise. It is idempotent."""
-
-    def offer_to(self, take: Callable[[Any], bool]) -> None:
-        """Let `take` handle responses on arrival, if the transport can. Those it declines go to read()."""
-        return
 
     def is_superseded(self) -> bool:
         """Return whether a new stream would use a better connection, so that this one should end soon."""
@@ -114,14 +111,13 @@ class Link(Protocol):
         """Send a request and return its response. Raises QuorumlogError, `unsent` only if that is certain."""
 
     def open_consume(self, target: Target, request: Message) -> ResponseStream:
-        """Start a server-streaming call, such as Consume or SumSegments."""
+        """Start a server-streaming call, such as SumSegments."""
 
     def open_produce(self, target: Target) -> ProduceStream:
         """Open a produce stream."""
 
     def open_fetch(self, target: Target) -> ProduceStream:
         """Open a fetch stream: FetchStreamRequests out, FetchStreamResponses in."""
-        raise errors.Unsupported("this link has no fetch streams")
 
     def open_join(self, target: Target) -> ProduceStream:
         """Open a stream for a member of a consumer group: MemberMessages out, GroupMessages in."""

@@ -128,6 +128,6 @@ def _failure(causes: Mapping[str, QuorumlogError], addresses: list[str], timeout
         return errors.NoLeader(f"the cluster has no leader; waited {timeout_s:g} s", attempts=attempts)
     (first, *_) = causes.values()
     if len(kinds) == 1 and not first.retriable:
-        return type(first)(first.message, attempts=attempts)
+        return type(first)(first.message, attempts=attempts, hint=first.hint)
     waited = "" if all(map(_is_final, causes.values())) else f" within {timeout_s:g} s"
     return errors.ConnectionFailed(f"no node responded{waited}", attempts=attempts)

@@ -72,9 +72,9 @@ class StaleReads:
         cause = self._reason or f"the selected node at {target.address} is lagging or has no leader"
         log.warning("reads may be stale: %s. See `quorumlog cluster status`", cause)
 
-    def opened(self, request: Any, stream: ResponseStream) -> None:
+    def opened(self, stream: ResponseStream) -> None:
         """Remember a stream that may read stale data, so that it reconnects once a node is up to date."""
-        if self._reason and type(request) in READS:
+        if self._reason:
             self._streams[stream] = None
 
     def refused(self) -> None:

@@ -14,6 +14,7 @@ from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.connection.address_book import AddressBook
 from quorumlog.client.connection.endpoints import Route, Target
+from quorumlog.client.connection.link import NODE_RELEASE
 from quorumlog.client.connection.stale_reads import is_stale_refusal
 from quorumlog.proto.methods import Method
 from quorumlog.proto.service_pb2 import OpenProducerRequest
@@ -135,6 +136,8 @@ class Targets:
 
     def _is_final(self, error: QuorumlogError) -> bool:
         """Return whether the error is final, because every other node would report the same."""
+        if NODE_RELEASE in error.metadata:  # the others would only name this leader again
+            return self._leader_by == "leader" and error.attempts[-1].address == self._book.leader
         if not error.retriable:
             # Not a quorumlog node: try the next.
             return not isinstance(error, errors.Unsupported) or error.answered

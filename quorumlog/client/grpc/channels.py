@@ -20,7 +20,8 @@ from quorumlog.client.grpc.credentials import credentials, login_metadata
 from quorumlog.client.transport.names import resolve
 from quorumlog.client.transport.tcp import cause_of
 from quorumlog.proto.grpc_names import AUTHORITY, split_address, target_of
-from quorumlog.proto.protocol import CLUSTER_ID, CLUSTER_NAME, MESSAGE_BYTES_MAX
+from quorumlog.proto.protocol import CLIENT_RELEASE, CLUSTER_ID, CLUSTER_NAME, MESSAGE_BYTES_MAX
+from quorumlog.proto.release import RELEASE
 
 _OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
@@ -79,7 +80,7 @@ class Channels:
 
     def __init__(self, user_agent: str, tls: Tls | None) -> None:
         """Load the TLS credentials, if any. Raises UnknownOption if their files cannot be read."""
-        self.metadata: tuple[tuple[str, str | bytes], ...] = login_metadata(tls)
+        self.metadata: tuple[tuple[str, str | bytes], ...] = ()
         self.stamp: Stamp | None = None  # of the files that `_credentials` were made of
         self.cancelled_calls = CancelledCalls()
         self._options = [*_OPTIONS, ("grpc.primary_user_agent", user_agent)]
@@ -87,10 +88,11 @@ class Channels:
         self._has_opened = False
         self._credentials: grpc.ChannelCredentials | None = None
         self._load()
+        self.expect_cluster(None, b"")
 
     def expect_cluster(self, name: str | None, cluster_id: bytes) -> None:
         """Name the cluster in all further calls."""
-        expected = ((CLUSTER_NAME, name), (CLUSTER_ID, cluster_id))
+        expected = ((CLIENT_RELEASE, RELEASE), (CLUSTER_NAME, name), (CLUSTER_ID, cluster_id))
         self.metadata = (*login_metadata(self._tls), *((key, value) for key, value in expected if value))
 
     def open(

@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 from quorumlog.client.base import errors, forking
 from quorumlog.client.connection.address_book import AddressBook
 from quorumlog.client.connection.endpoints import Target, unpin
-from quorumlog.client.connection.link import LinkUser, Response, lost
+from quorumlog.client.connection.link import NODE_RELEASE, LinkUser, Response, lost
 from quorumlog.client.connection.tls import Tls, authorization_of
 from quorumlog.client.grpc.channels import Channels, can_use_grpc, find_target, use_grpc
 from quorumlog.client.grpc.proxies import ProxyAwareTransport
@@ -21,6 +21,7 @@ from quorumlog.client.transport.tcp import DIAL_S, dial, ssl_context
 from quorumlog.client.wire.connection import ClientConnection
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
+from quorumlog.proto.release import RELEASE, why_too_old
 from quorumlog.proto.tasks import Background
 from quorumlog.proto.wire.frames import VERSION
 
@@ -42,7 +43,7 @@ class Dialler:
         self._tls = tls
         self._channels = Channels(f"{client_id} quorumlog-python", tls)
         self._hello = service_pb2.WireHello(
-            version=VERSION, client_id=client_id, authorization=authorization_of(tls)
+            version=VERSION, release=RELEASE, client_id=client_id, authorization=authorization_of(tls)
         )
         self._open: dict[asyncio.Future[None], Transport] = {}  # by `disconnected`
         self._is_closed = False
@@ -57,6 +58,11 @@ class Dialler:
         self._hello.cluster_id = cluster_id
         for each in self._wires:
             each.send_hello()
+
+    def greet(self, target: Target, status: Response) -> str:
+        """Like `identify`, for the status of a handshake. Also raises Unsupported."""
+        _check_release(target, _release_in(status))
+        return self.identify(target, status)
 
     def identify(self, target: Target, status: Response) -> str:
         """Learn from a node's own status, and return its id. Raises WrongCluster, ConnectionFailed."""
@@ -98,10 +104,16 @@ class Dialler:
         )
         if cluster_id != self._hello.cluster_id:
             wire.send_hello()
+        self._wires.add(self._keep(wire))
+        try:
+            release = wire.release or _release_in(await wire.call(owner.target, OWN_STATUS, DIAL_S))
+            _check_release(owner.target, release)
+        except BaseException:
+            wire.retire()
+            raise
         self.has_used_wire = True
         self.book.succeeded(owner.target.address)
-        self._wires.add(wire)
-        return self._keep(wire)
+        return wire
 
     async def call_once(
         self, owner: Owner, request: Message, timeout_s: float, *, shuffles: bool = False
@@ -117,7 +129,7 @@ class Dialler:
         try:
             if unpin(owner.target.address)[1]:
                 status = await transport.call(owner.target, OWN_STATUS, max(deadline.left_s, 0.001))
-                self.identify(owner.target, status)
+                self.greet(owner.target, status)
             return await transport.call(owner.target, request, max(deadline.left_s, 0.001))
         finally:
             transport.retire()
@@ -150,6 +162,21 @@ class Dialler:
         self._open[transport.disconnected] = transport
         transport.disconnected.add_done_callback(self._open.pop)
         return transport
+
+
+def _release_in(status: Response) -> str:
+    return next((each.version for each in status.message.nodes), "")
+
+
+def _check_release(target: Target, release: str) -> None:
+    """Raise Unsupported for a node that is too old. The error is not `answered`, so other nodes are tried."""
+    if problem := why_too_old("the node", release):
+        raise errors.Unsupported(
+            problem,
+            attempts=[errors.Attempt(target.address, problem)],
+            metadata={NODE_RELEASE: release},
+            hint="upgrade every node, or use a client of the nodes' release",
+        )
 
 
 def _abort_all(wires: weakref.WeakSet[ClientConnection], generation: int) -> None:

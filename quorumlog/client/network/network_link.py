@@ -11,6 +11,7 @@ from grpc_health.v1 import health_pb2
 from quorumlog.client.base import causes, errors
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.base.outcomes import may_be_applied
+from quorumlog.client.connection.address_book import is_current
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import Link, LinkUser, ProduceStream, Response, is_large, lost
 from quorumlog.client.connection.tls import Tls
@@ -151,6 +152,10 @@ class NetworkLink(Link):
             status = await self.call(pool.target, OWN_STATUS, _IDENTIFY_S)
             self._dialler.identify(pool.target, status)
             if not self._lacks_id(target):
+                return
+            if deadline.is_over and is_current(status.message):
+                # A cluster that 0.1.0 created gets its id only when all of its members are present.
+                self._dialler.book.lacks_id = True
                 return
             if deadline.is_over or not status.message.leader_id:
                 raise lost(target.address, "the node knows no leader, or has not caught up", errors.NoLeader)

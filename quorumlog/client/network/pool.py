@@ -1,8 +1,9 @@
 """The connections to one address, and how they are dialled.
 
-A connection carries requests only after a handshake has shown which node is at its other end. So a request
-that fails before that was certainly not sent. On gRPC the handshake is a status request, which also fills the
-address book. The fast wire has its own, and is dialled directly if the book has its address.
+A connection carries requests only after a handshake has shown which node is at its other end, and that its
+release is not too old. So a request that fails before that was certainly not sent. On gRPC the handshake is a
+status request, which also fills the address book. The fast wire has its own, and is dialled directly if the
+book has its address.
 
 A fast wire connection carries everything. While there is none, perhaps because a firewall allows only one
 port, gRPC does: records on some connections, and other calls on one that has no records to wait behind.
@@ -13,7 +14,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from contextlib import suppress
 from typing import Final
 
 from quorumlog.client.base import causes, errors
@@ -195,17 +195,20 @@ class Pool:
         )
         dial.candidate = candidate
         # A proxy may lack a route for the status, or the client a grant. Each request gets its own verdict.
-        with suppress(errors.Unsupported, errors.PermissionDenied):
-            dial.status = await candidate.call_unwatched(OWN_STATUS, _HANDSHAKE_S)
-            dial.node_id = candidate.node_id = self._dialler.identify(self.target, dial.status)
-            await self._await_wire(dial.node_id)
+        try:
+            status = await candidate.call_unwatched(OWN_STATUS, _HANDSHAKE_S)
+        except (errors.Unsupported, errors.PermissionDenied):
+            return
+        dial.status = status
+        dial.node_id = candidate.node_id = self._dialler.greet(self.target, status)
+        await self._await_wire(dial.node_id)
 
     async def _dial_without_grpc(self, dial: Dial) -> None:
         # A node that is starting or stopping may serve only one of its ports.
         for delay_s in (0.0, _STARTING_S):
             await asyncio.sleep(delay_s)
             dial.status = await self._dialler.call_once(self, OWN_STATUS, DIAL_S, shuffles=self._shuffles)
-            dial.node_id = self._dialler.identify(self.target, dial.status)
+            dial.node_id = self._dialler.greet(self.target, dial.status)
             dial.obstacle = causes.NO_FAST_WIRE
             if (upgrade := self._start_upgrade(dial.node_id)) is not None:
                 await asyncio.wait([upgrade])

@@ -109,7 +109,7 @@ class QueueJobs:
         self.timeout_s = float("inf")  # see Jobs
         self._settled = 0  # since the window was changed
         self._asked = least  # the window that the leader knows
-        self._clock_offset_ms: float | None = None  # the cluster's time less the monotonic clock
+        self._clock_offset_ms = 0.0  # the cluster's time less the monotonic clock
 
     def __bool__(self) -> bool:
         return bool(self._held)
@@ -308,8 +308,7 @@ class QueueJobs:
         if kind == "jobs":
             self.timeout_s = message.jobs.timeout_ms / 1000
             now_s = time.monotonic()
-            has_time = message.jobs.HasField("time_ms")
-            self._clock_offset_ms = message.jobs.time_ms - now_s * 1000 if has_time else None
+            self._clock_offset_ms = message.jobs.time_ms - now_s * 1000
             for given in message.jobs.ranges:
                 place = JobPlace(given.topic_id, given.partition, given.granted_at)
                 for offset in range(given.first, given.first + given.count):
@@ -368,8 +367,6 @@ class QueueJobs:
         return [key for key, held in self._held.items() if not held.is_taken]
 
     def _cluster_time_ms(self) -> int:
-        if self._clock_offset_ms is None:  # the leader runs an older version
-            return time.time_ns() // 1_000_000
         return int(self._clock_offset_ms + time.monotonic() * 1000)
 
     def _held_of(self, job: _AnyJob) -> _Held | None:

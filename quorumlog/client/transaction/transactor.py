@@ -153,7 +153,6 @@ class Transactor:
         if self.pending is not None:
             last = response.last_epoch, response.last_number
             self.pending.applied = last == (self.pending.epoch, self.pending.number)
-            # A leader before 0.7.0 sends no result, so the offsets stay unknown.
             self.pending.response = service_pb2.TransactResponse(token=response.last_token, duplicate=True)
             self.pending.response.MergeFrom(response.last_result)
             self.pending = None

@@ -28,10 +28,6 @@ class LazyStream(ProduceStream):
     async def read(self) -> Any | None:
         return await (await self._chosen()).read()
 
-    def offer_to(self, take: Callable[[Any], bool]) -> None:
-        if (chosen := self._ready()) is not None:
-            chosen.offer_to(take)
-
     def is_superseded(self) -> bool:
         chosen = self._ready()
         return chosen is not None and chosen.is_superseded()

@@ -46,6 +46,7 @@ class ClientConnection(WireConnection, Handshaking, Transport, asyncio.BufferedP
         Transport.__init__(self, owner, node_id)
         Handshaking.__init__(self)
         self.leader: Leader | None = None  # as last reported by the node
+        self.release = ""  # of the node, from its hello; 0.8.0 and older ones name none
         self._hello = hello
         self._numbers = 0
         self._calls: dict[int, Pending] = {}
@@ -132,7 +133,7 @@ class ClientConnection(WireConnection, Handshaking, Transport, asyncio.BufferedP
             node_id, _, address = payload.decode().partition(" ")
             self.leader = Leader(node_id, address)
         elif kind == Kind.HELLO:
-            self.end_handshake()
+            self._greeted(payload)
         elif kind != Kind.PONG:
             raise BadFrame(f"the node sent a frame of unexpected kind {kind}")
 
@@ -152,6 +153,13 @@ class ClientConnection(WireConnection, Handshaking, Transport, asyncio.BufferedP
             self._expiry.cancel()
         self.disconnected.set_result(None)
         self.close(lost(self.address, why))
+
+    def _greeted(self, payload: bytes) -> None:
+        try:
+            self.release = service_pb2.WireHello.FromString(payload).release
+        except DecodeError as problem:
+            raise BadFrame("the node sent a hello that cannot be decoded") from problem
+        self.end_handshake()
 
     def _refused(self, number: int, payload: bytes) -> None:
         try:
@@ -208,16 +216,6 @@ class ClientStream(TransportStream):
     async def read(self) -> Any | None:
         message = await self.stream.read()
         return None if message is None else self._decode(message)
-
-    def offer_to(self, take: Callable[[Any], bool]) -> None:
-
-        def offer(message: bytes) -> bool:
-            try:
-                return take(self._decode(message))
-            except Exception:  # noqa: BLE001 - the reader gets the message, and meets the error itself
-                return False
-
-        self.stream.offer = offer
 
     async def write(self, request: bytes) -> bool:
         self._note_request()

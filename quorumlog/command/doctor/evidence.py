@@ -144,18 +144,14 @@ async def _probe(link: Link, address: str, *, given: bool) -> Probe:
     return Probe(address, given, "", node, round_trip_s, clock)
 
 
-async def _ask(
-    link: Link, address: str, timeout_s: float = _ANSWER_S
-) -> tuple[float, NodeStatus, Clock | None]:
+async def _ask(link: Link, address: str, timeout_s: float = _ANSWER_S) -> tuple[float, NodeStatus, Clock]:
     request = service_pb2.StatusRequest(local=True)
     sent_s, start_s = time.time(), time.perf_counter()
     answer = (await link.call(Target(address), request, timeout_s)).message
     round_trip_s = time.perf_counter() - start_s
     (node,) = answer.nodes
-    clock = None
-    if node.clock_ms:
-        # The node read its clock, exact to 1 ms, at an unknown time of the round trip.
-        clock = Clock(node.clock_ms / 1000 - (sent_s + round_trip_s / 2), round_trip_s / 2 + 0.001)
+    # The node read its clock, exact to 1 ms, at an unknown time of the round trip.
+    clock = Clock(node.clock_ms / 1000 - (sent_s + round_trip_s / 2), round_trip_s / 2 + 0.001)
     return round_trip_s, node_status(node), clock
 
 

@@ -31,7 +31,6 @@ class Program:
         if random.random() < 0.5:
             self._topics.let_records_grow()
         await self._topics.begin(a=random.choice([2, 3, 5]), b=random.choice([1, 2]))
-        self._topics.is_old_node = random.random() < 0.08
         for _ in range(3):
             await self._topics.write_backlog()
             await random.choice([self._follow, self._follow, self._follow, self._replay])()

@@ -127,7 +127,7 @@ class World:
         self.previous, self.stale_share, self.key_count = {}, 0, 30
         for topic in TOPIC_IDS:
             self.learn(topic)
-        self.now_s, self.is_old_leader, self.producers = 0.0, False, 0
+        self.now_s, self.producers = 0.0, 0
         self.network, self.ghosts, self.sent = deque(), [], []
         self.rejected = set()  # the records of batches that the log has refused for good
         self.unflushed = []
@@ -194,7 +194,6 @@ class World:
 
     async def write(self, raw):
         request = ProduceRequest.FromString(raw)
-        assert not (self.is_old_leader and request.HasField("packed"))
         self.network.append(request)
         return True
 
@@ -216,7 +215,7 @@ class World:
         batches = list(topic_batches(request.packed) if is_packed else request.batches)
         invalid = [self.log.why_invalid(each) for each in batches]
         is_atomic = is_packed and not any(invalid) and self.draw.random() < 0.9
-        response = ProduceResponse(correlation=request.correlation, accepts_packed=not self.is_old_leader)
+        response = ProduceResponse(correlation=request.correlation)
         victim, before = self.draw.randrange(len(batches)), copy.copy(self.log)
         before.records, before.recent = self.log.records.copy(), self.log.recent.copy()
         if fault in ("NO_LEADER", "OUTCOME_UNKNOWN"):
@@ -256,7 +255,6 @@ class World:
             self.serve(request)
         self.ghosts += lost[applied:]
         self.core.on_lost(errors.Unavailable("connection lost"), self.now_s)
-        self.is_old_leader = self.draw.random() < 0.2
 
     async def run(self):
         draw = self.draw

@@ -133,7 +133,6 @@ SPECIAL = {
     ),
     "a record fails to deserialize": Path(ConsumerCore, "_meet"),
     "a partition leaves the stream": Path(Reader, "read", lambda _, error=None: error is not None),
-    "an older node streams a partition": Path(Reader, "_take_in"),
     "a start skips trimmed records": Path(Cursor, "begin_later", after=lambda moved, *_, **__: moved),
     "a topic is replaced": Path(ConsumerCore, "replace"),
     "a partition is added": Path(ConsumerCore, "add"),

@@ -61,7 +61,6 @@ class Topics:
 
     def __init__(self, random, log):
         self.partitions = {}  # by topic and number
-        self.is_old_node = False  # it has no fetch stream
         self.delay_s = 0  # of each response
         self._random, self._log = random, log
         self._numbers = count()
@@ -86,8 +85,6 @@ class Topics:
         open_fetch, open_join = link.open_fetch, link.open_join
 
         def open_faulty_fetch(target):
-            if self.is_old_node:
-                raise errors.Unsupported("the node has no fetch stream")
             if self._refusals:
                 self._refusals -= 1
                 raise errors.Busy("the node's consumers read too many partitions")

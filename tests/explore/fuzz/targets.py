@@ -342,7 +342,7 @@ def _identify(raw: bytes) -> object:
 
 
 def _requests(raw: bytes) -> object:
-    kind = service_pb2.ProduceRequest if len(raw) % 2 else service_pb2.ConsumeRequest
+    kind = service_pb2.ProduceRequest if len(raw) % 2 else service_pb2.FetchStreamRequest
     try:
         list(check_in_steps(kind, raw))  # parse() checks only large requests
     except (DecodeError, LimitExceeded):

@@ -19,7 +19,7 @@ from quorumlog.client import AsyncClient, BatchDelivery, Client, ClientClosed, P
 from quorumlog.client.base.loop_thread import LoopThread
 from tests.explore.promises.ledger import Ledger, stored
 from tests.explore.promises.rounds import DEADLINE_S, PromiseBroken, ended, reported, rounds
-from tests.support.client.clusters import addresses
+from tests.support.client.clusters import RealCluster, addresses
 from tests.support.fake_node import FakeCluster
 from tests.support.flavours import Connect
 from tests.support.waiting import UNIT_S
@@ -44,6 +44,7 @@ async def cut_off(work: Any, dice: random.Random) -> Any:
 
 
 @pytest.mark.slow
+@pytest.mark.fake_nodes
 async def test_senders_that_are_cut_off(cluster: FakeCluster) -> None:
     """What a cancelled call has not said to be accepted was not, unless it had to wait in the middle."""
     for seed, dice in rounds(5):
@@ -92,7 +93,7 @@ READERS: dict[str, Callable[[Any, random.Random], Any]] = {
 
 @pytest.mark.parametrize("reader", READERS)
 @pytest.mark.slow
-async def test_readers_that_are_cut_off(cluster: FakeCluster, reader: str) -> None:
+async def test_readers_that_are_cut_off(cluster: RealCluster, reader: str) -> None:
     """Fetched records that were not returned are still there: none is skipped, none returned twice."""
     async with AsyncClient(addresses(cluster)) as client, client.producer(max_batch_size=300) as producer:
         expected = [b"%d" % number for number in range(200)]
@@ -115,7 +116,7 @@ async def check_reader(client: AsyncClient, reader: str, dice: random.Random, ex
 
 
 @pytest.mark.slow
-async def test_readers_side_by_side(both: tuple[Connect, FakeCluster]) -> None:
+async def test_readers_side_by_side(both: tuple[Connect, RealCluster]) -> None:
     """Several tasks, or threads, read one consumer by whatever call: each record is given to one of them."""
     connect, cluster = both
     async with connect(addresses(cluster)) as client, client.producer(max_batch_size=300) as producer:
@@ -147,7 +148,7 @@ async def read_beside(consumer: Any, given: list[bytes], kinds: tuple[str, ...],
                 await asyncio.sleep(0)  # as work would: the others go on
 
 
-async def test_a_batch_begins_where_records_were_read(cluster: FakeCluster) -> None:
+async def test_a_batch_begins_where_records_were_read(cluster: RealCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client, client.producer() as producer:
         sent = [b"%d" % number for number in range(9)]
         await producer.send_many("one", sent)
@@ -226,7 +227,7 @@ def alarms() -> Iterator[Alarms]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("reader", ["next", "getmany", "getone"])
-def test_readers_that_a_signal_interrupts(distant: FakeCluster, reader: str, alarms: Alarms) -> None:
+def test_readers_that_a_signal_interrupts(distant: RealCluster, reader: str, alarms: Alarms) -> None:
     expected = [b"%d" % number for number in range(300)]
     with Client(addresses(distant)) as client:
         with client.producer(max_batch_size=300) as producer:
@@ -255,6 +256,7 @@ def check_interrupted_reader(
 
 
 @pytest.mark.slow
+@pytest.mark.fake_nodes
 def test_senders_that_a_signal_interrupts(distant: FakeCluster, alarms: Alarms) -> None:
     """Each record is in the log at most once, and at the offset of its delivery, if that is known."""
     for seed, dice in rounds(3):
@@ -292,7 +294,7 @@ def check_interrupted_sender(cluster: FakeCluster, dice: random.Random, alarms: 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("end", ["closed", "second", "fork"])
-async def test_what_cannot_work_any_more_says_so(cluster: FakeCluster, end: str) -> None:
+async def test_what_cannot_work_any_more_says_so(cluster: RealCluster, end: str) -> None:
     """Programs of their own: a loop that is closed, a second one, a forked child. They end, and say ok."""
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-c", PROGRAMS[end], addresses(cluster)[0]), stdout=asyncio.subprocess.PIPE

@@ -21,6 +21,7 @@ HASTY = {"connect_timeout_ms": 2000, "request_timeout_ms": 2000, "attempt_timeou
 
 
 @pytest.mark.sample(2, reason="its cases are more seeds of one search")
+@pytest.mark.fake_nodes
 async def test_senders_under_random_faults(cluster: FakeCluster) -> None:
     for seed, dice in rounds():
         with reported(seed):
@@ -72,6 +73,7 @@ async def send_some(producer: Any, ledger: Ledger, number: int, dice: random.Ran
 
 
 @pytest.mark.slow
+@pytest.mark.fake_nodes
 async def test_readers_under_random_faults(cluster: FakeCluster) -> None:
     """A reader gives everything in order, whatever it raises on the way."""
     expected = [b"%d" % number for number in range(300)]
@@ -84,6 +86,7 @@ async def test_readers_under_random_faults(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.fake_nodes
 async def test_readers_of_a_topic_that_is_replaced(cluster: FakeCluster) -> None:
     """Of each topic of the name a reader gets the first records, in order; of the last one all."""
     for seed, dice in rounds(3):
@@ -152,6 +155,7 @@ async def read_in_bad_weather(
 
 @pytest.mark.sample(4, reason="it guards against hangs")
 @pytest.mark.parametrize("asleep", [2, 3])
+@pytest.mark.fake_nodes
 async def test_every_call_ends_while_nodes_sleep(cluster: FakeCluster, asleep: int) -> None:
     """All that a program may call while a majority, or everyone, takes connections and says nothing."""
     async with AsyncClient(addresses(cluster), **HASTY) as client:
@@ -191,6 +195,7 @@ async def test_every_call_ends_while_nodes_sleep(cluster: FakeCluster, asleep: i
         await ended("close", consumer.close())
 
 
+@pytest.mark.fake_nodes
 async def test_a_reader_finds_the_node_that_is_awake(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster), **HASTY) as client, client.producer() as producer:
         await producer.send("one", b"value")

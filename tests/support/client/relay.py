@@ -63,7 +63,7 @@ class Relay:
         """Return the servicer method `name`."""
         if name in ("ProduceStream", "FetchStream", "Join"):
             return partial(self._both_ways, name)
-        return self._consume if name == "Consume" else self._call
+        return self._call
 
     async def _call(self, request: Any, context: Any) -> Any:
         step = self._step_for(request)
@@ -78,15 +78,6 @@ class Relay:
         if isinstance(response, pb.StatusResponse):
             self._advertise(response)
         return response
-
-    async def _consume(self, request: Any, context: Any) -> Any:
-        stream = self._link.open_consume(_LOG, request)
-        try:
-            await context.send_initial_metadata((("x-accepted", "1"),))
-            while (response := await stream.read()) is not None:
-                yield response
-        finally:
-            stream.cancel()
 
     async def _both_ways(self, name: str, requests: Any, context: Any) -> Any:
         link = self._link

@@ -14,7 +14,7 @@ import pytest
 from quorumlog.command.main import build_parser, main
 from quorumlog.command.shell.options import Options, options_of
 from quorumlog.command.shell.parser import Command
-from tests.support.fake_node import FakeCluster
+from tests.support.client.clusters import Cluster
 from tests.support.waiting import UNIT_S
 
 COMMAND = [sys.executable, "-m", "quorumlog.command.main"]
@@ -35,7 +35,7 @@ class Done:
 
 
 async def start(
-    cluster: FakeCluster | None,
+    cluster: Cluster | None,
     *arguments: str,
     stdin: int = asyncio.subprocess.PIPE,
     stdout: int = asyncio.subprocess.PIPE,
@@ -51,7 +51,7 @@ async def start(
     )
 
 
-async def run(cluster: FakeCluster | None, *arguments: str, stdin: bytes = b"") -> Done:
+async def run(cluster: Cluster | None, *arguments: str, stdin: bytes = b"") -> Done:
     process = await start(cluster, *arguments)
     async with asyncio.timeout(30 * UNIT_S):
         out, err = await process.communicate(stdin)

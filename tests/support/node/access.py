@@ -14,8 +14,11 @@ from grpc_reflection.v1alpha import reflection_pb2
 
 from quorumlog.client.connection.tls import Tls
 from quorumlog.proto import records_pb2, service_pb2, service_pb2_grpc
+from quorumlog.proto.records_pb2 import ConsumeRecordsRequest
+from quorumlog.proto.records_pb2_grpc import RecordsStub
 from tests.support.certificates import TestAuthority
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of
+from tests.support.node.fetch_stream import PartitionFailed, PartitionStream
 from tests.support.node.fixtures import StartNode
 
 # The roles that may call each method. The tests fail for a method that is not here or has no permission.
@@ -69,7 +72,6 @@ MATRIX = {
     "/quorumlog.v1.Log/Transact": {"producer"},
     "/quorumlog.v1.Log/OpenProducer": {"producer"},
     "/quorumlog.v1.Log/Fetch": {"consumer"},
-    "/quorumlog.v1.Log/Consume": {"consumer"},
     "/quorumlog.v1.Log/FetchStream": {"consumer"},
     "/quorumlog.v1.Log/ListOffsets": {"consumer", "monitor"},
     # The narrow one may for some topics: the service asks.
@@ -185,6 +187,7 @@ class Shop:
 
     def __init__(self, node: LocalNode, authority: TestAuthority) -> None:
         channel = node.channel_as(authority.client("shop"))
+        self.records = RecordsStub(channel)
         self.log = service_pb2_grpc.LogStub(channel)
         self.topics = service_pb2_grpc.TopicsStub(channel)
         self.groups = service_pb2_grpc.GroupsStub(channel)
@@ -200,7 +203,10 @@ class Shop:
             ),
             "Transact": lambda: self.transact(topic),
             "Fetch": lambda: self.log.Fetch(pb.FetchRequest(topic=topic), timeout=TIMEOUT_S),
-            "Consume": lambda: self.log.Consume(pb.ConsumeRequest(topic=topic), timeout=TIMEOUT_S).read(),
+            "Consume": lambda: self.records.Consume(
+                ConsumeRecordsRequest(topic=topic, offset=0), timeout=TIMEOUT_S
+            ),
+            "FetchStream": lambda: PartitionStream(self.log, topic, end=1).read(),
             "ListOffsets": lambda: self.log.ListOffsets(
                 pb.ListOffsetsRequest(topic=topic, queries=[query]), timeout=TIMEOUT_S
             ),
@@ -266,6 +272,10 @@ class Shop:
                 await call()
             except grpc.aio.AioRpcError as error:
                 if error.code() is not grpc.StatusCode.PERMISSION_DENIED:
+                    raise
+                denied.add(name)
+            except PartitionFailed as failed:
+                if failed.reason != "PERMISSION_DENIED":
                     raise
                 denied.add(name)
         return denied

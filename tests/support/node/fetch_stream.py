@@ -1,4 +1,4 @@
-"""Decodes the responses of Log/FetchStream and Log/Fetch, without the consumer's code."""
+"""Reads with Log/FetchStream, and decodes it and Log/Fetch, without the consumer's code."""
 
 from __future__ import annotations
 
@@ -6,10 +6,14 @@ from itertools import count
 from types import SimpleNamespace
 from typing import NamedTuple
 
+import grpc.aio
+
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import decode_checked_batch
 from quorumlog.proto.checksum import crc32c
-from quorumlog.proto.service_pb2 import FetchedBatch, FetchResponse
+from quorumlog.proto.service_pb2 import FetchedBatch, FetchResponse, FetchStreamRequest, FetchStreamResponse
+
+TIMEOUT_S = 20.0
 
 
 class Seen(NamedTuple):
@@ -63,6 +67,7 @@ def fetches_in(response):
                 body_size=runs.body_sizes[number],
             )
             body, time_ms = bodies[at : at + header.body_size], runs.append_times_ms[number]
+            header.body_crc32c = crc32c(body)
             fetched.batches.append(
                 FetchedBatch(base_offset=offset, append_time_ms=time_ms, header=header, body=body)
             )
@@ -76,6 +81,54 @@ def fetches_in(response):
 def failures_in(response):
     """Return the Failure of each topic and partition that has left the stream."""
     return {(each.topic, number): each.failure for each in response.failures for number in each.partitions}
+
+
+def fetch_in(raw):
+    """Return the FetchResponse in a serialized response to `stream_request`. Raises PartitionFailed."""
+    response = FetchStreamResponse.FromString(raw)
+    for failure in failures_in(response).values():
+        raise PartitionFailed(failure)
+    (fetched,) = fetches_in(response).values()
+    fetched.token, fetched.throttled_ms = response.token, response.throttled_ms
+    return fetched
+
+
+def stream_request(topic, offset=0, *, partition=0, end=0, topic_id=0, **fields):
+    """Return the only request of a fetch stream that reads one partition, with ample credit."""
+    added = {
+        "topic": topic,
+        "topic_id": topic_id,
+        "partitions": [partition],
+        "offsets": [offset],
+        "ends": [end],
+    }
+    return FetchStreamRequest(number=1, add=[added], credit_bytes=1 << 40, **fields)
+
+
+class PartitionFailed(Exception):
+    """A partition has left its fetch stream with an error."""
+
+    def __init__(self, failure):
+        super().__init__(f"{failure.reason}: {failure.message}")
+        self.reason, self.metadata = failure.reason, dict(failure.metadata)
+
+
+class PartitionStream:
+    """A Log/FetchStream call for one partition. It takes the arguments of `stream_request`."""
+
+    def __init__(self, log, topic, offset=0, *, metadata=None, **fields):
+        requests = [stream_request(topic, offset, **fields)]
+        self.call = log.FetchStream(requests, timeout=TIMEOUT_S, metadata=metadata)
+        self.cancel = self.call.cancel
+
+    async def read(self):
+        """Return the next FetchResponse, or None at the end. Raises PartitionFailed, AioRpcError."""
+        response = await self.call.read()
+        return None if response is grpc.aio.EOF else fetch_in(response.SerializeToString())
+
+    async def __aiter__(self):
+        while (fetched := await self.read()) is not None:
+            yield fetched
 
 
 def as_log(node):

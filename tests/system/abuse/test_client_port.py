@@ -30,6 +30,7 @@ from tests.support.certificates import EXPIRED, NOT_YET, TestAuthority, dialling
 from tests.support.cluster.abuse import MIB, TOPIC, Abused
 from tests.support.local_node import batch_of, header_of
 from tests.support.node.access import METHODS
+from tests.support.node.fetch_stream import stream_request
 from tests.support.raw_http2 import RawHttp2
 from tests.support.waiting import UNIT_S, eventually
 
@@ -204,7 +205,7 @@ def test_names_of_every_kind_stay_names(plain: Abused, place: str) -> None:
             for method, request in (
                 (PRODUCE, service_pb2.ProduceRequest(batches=[batch_of(name)])),
                 ("/quorumlog.v1.Log/Fetch", service_pb2.FetchRequest(topic=name)),
-                ("/quorumlog.v1.Log/Consume", service_pb2.ConsumeRequest(topic=name)),
+                ("/quorumlog.v1.Log/FetchStream", service_pb2.FetchStreamRequest(ends_of=name or "?")),
                 ("/quorumlog.v1.Topics/DeleteTopic", service_pb2.DeleteTopicRequest(name=name)),
             ):
                 code = code_of(channel, method, request.SerializeToString())
@@ -288,18 +289,18 @@ async def test_a_storm_of_cancelled_and_expired_calls_leaves_nothing(guarded: Ab
     async def storm(count: int) -> None:
         channel = grpc.aio.secure_channel(guarded.client_address(guarded.follower), credentials(tls))
         produce = channel.unary_unary(PRODUCE)
-        consume = channel.unary_stream("/quorumlog.v1.Log/Consume")
+        consume = channel.stream_stream("/quorumlog.v1.Log/FetchStream")
         stream = channel.stream_stream("/quorumlog.v1.Log/ProduceStream")
         fetch = channel.unary_unary("/quorumlog.v1.Log/Fetch")
         wait = service_pb2.FetchRequest(topic=TOPIC, offset=2**62, max_wait_ms=60_000).SerializeToString()
-        read = service_pb2.ConsumeRequest(topic=TOPIC).SerializeToString()
+        read = stream_request(TOPIC).SerializeToString()
         write = service_pb2.ProduceRequest(batches=[batch_of(TOPIC, [bytes(1000)])]).SerializeToString()
         for number in range(count):
             timeout = 0.001 * (number % 7)
             calls = [
                 produce(write, timeout=timeout),
                 fetch(wait, timeout=timeout),
-                consume(read, timeout=1.0),
+                consume([read], timeout=1.0),
                 stream(timeout=TIMEOUT_S),
             ]
             await calls[3].write(write)
@@ -327,13 +328,13 @@ def test_consumers_who_never_read_cost_a_bounded_amount(plain: Abused) -> None:
     big = batch_of(TOPIC, [bytes(MIB - 100)] * 4)
     for _ in range(8):
         replica.log.Produce(service_pb2.ProduceRequest(batches=[big]), timeout=TIMEOUT_S)
-    consume = service_pb2.ConsumeRequest(topic=TOPIC, max_bytes=8 * MIB).SerializeToString()
+    consume = stream_request(TOPIC, max_bytes=8 * MIB).SerializeToString()
     fetch = service_pb2.FetchRequest(topic=TOPIC, max_bytes=8 * MIB).SerializeToString()
     with plain.unharmed(256 * MIB), ExitStack() as open_ones:
         for _ in range(6):
             connection = open_ones.enter_context(raw_to(plain, window=0))
             for _ in range(50):
-                connection.call("/quorumlog.v1.Log/Consume", consume)
+                connection.call("/quorumlog.v1.Log/FetchStream", consume)
                 connection.call("/quorumlog.v1.Log/Fetch", fetch)
         for _ in range(5):
             begun = time.monotonic()

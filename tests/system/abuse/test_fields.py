@@ -93,7 +93,6 @@ def usual_fields(abused):
         "ProduceRecordsRequest": {"topic": name, "records": [{}]},
         "ConsumeRecordsRequest": {"topic": name},
         "FetchRequest": {"topic": name},
-        "ConsumeRequest": {"topic": name, "until_end": True},
         "FetchStreamRequest": {"add": [added], "credit_bytes": MIB},
         "AddedPartitions": added,
         "ListOffsetsRequest": {"topic": name, "queries": [{"latest": True}]},

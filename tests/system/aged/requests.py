@@ -82,7 +82,6 @@ def _fields(times_ms):
         Method.PRODUCE: {"batches": [batch_of(HISTORY)]},
         Method.PRODUCE_STREAM: {"batches": [batch_of(HISTORY)]},
         Method.FETCH: {"topic": HISTORY, "offset": 22, "max_bytes": 5_000},
-        Method.CONSUME: {"topic": "topic-0", "until_end": True},
         Method.FETCH_STREAM: {"add": [added], "credit_bytes": 5_000},
         Method.LIST_OFFSETS: {"topic": HISTORY, "queries": seeks},
         Method.TRANSACT: {"number": 1},

@@ -15,17 +15,11 @@ from quorumlog.client.base import arguments, errors
 from quorumlog.client.producer import requests, sender
 from quorumlog.proto import batch as batch_module
 from quorumlog.proto import encode
-from quorumlog.proto.batch import decode_batch
-from tests.support.client.clusters import addresses
+from tests.support.client.clusters import addresses, stored
 from tests.support.fake_node import FakeCluster
 from tests.support.flavours import Connect
 
 Both = tuple[Connect, FakeCluster]
-
-
-def stored(cluster: FakeCluster, topic: str = "one", partition: int = 0) -> list[bytes | None]:
-    batches = cluster.topics[topic][partition].batches
-    return [value for each in batches for value in decode_batch(each.header, each.body).values]
 
 
 class Index:
@@ -79,7 +73,7 @@ async def test_a_mistake_raises_where_it_is_made_and_the_producer_goes_on(
         with pytest.raises(kind, match=message):
             await producer.send_records("one", [ProducerRecord(b"good"), record])
         await producer.send("one", b"after")
-    assert stored(cluster) == [b"before", b"after"]
+    assert await stored(cluster) == [b"before", b"after"]
 
 
 @pytest.mark.parametrize("topic", [5, None, b"one", ["one"], "\ud800"])
@@ -119,7 +113,7 @@ async def test_values_are_checked_before_any_is_accepted(both: Both, values: Any
         with pytest.raises(TypeError, match="value: expected bytes"):
             await producer.send_many("one", values)
         assert producer.pending == 0
-    assert stored(cluster) == []
+    assert await stored(cluster) == []
 
 
 @pytest.mark.parametrize("timeout_ms", [math.nan, math.inf, -1, "1", 2**31, True])
@@ -192,7 +186,7 @@ async def test_a_batch_that_cannot_be_encoded_ends_with_its_cause_and_no_other(
             assert failed.value.__cause__ is failure
             assert not failed.value.outcome_unknown
         await producer.flush()
-    assert stored(cluster) == [value for value in values if value != b"bad"]
+    assert await stored(cluster) == [value for value in values if value != b"bad"]
 
 
 async def test_a_body_above_the_clusters_limit_is_too_large(both: Both) -> None:
@@ -219,7 +213,7 @@ async def test_a_request_that_cannot_be_put_together_ends_its_batches_and_no_oth
         with pytest.raises(errors.EncodingFailed, match="no room"):
             await producer.send("one", b"bad")
         assert (await producer.send("one", b"good")).offset == 0
-    assert stored(cluster) == [b"good"]
+    assert await stored(cluster) == [b"good"]
 
 
 @pytest.mark.parametrize("part", ["_write_all", "_take_in"])

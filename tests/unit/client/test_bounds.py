@@ -26,19 +26,18 @@ async def log(tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_backlog", [True, False], ids=["backlog", "burst at the tail"])
-@pytest.mark.parametrize("is_older", [False, True], ids=["current", "older"])
-async def test_a_slow_consumer_of_many_partitions_holds_one_buffer(cluster, is_backlog, is_older):
+@pytest.mark.fake_nodes
+async def test_a_slow_consumer_of_many_partitions_holds_one_buffer(cluster, is_backlog):
     def streams():
         return sum(node.streams for node in cluster.nodes.values())
 
-    cluster.is_older = is_older
     cluster.create("many", 40)
     values = [b"%d" % number * 5000 for number in range(3)]
     async with AsyncClient(addresses(cluster)) as client, client.producer(max_batch_size=1) as producer:
         consumer = client.consumer("many", max_buffered_bytes=40_000)
         if not is_backlog:
             await consumer.start()
-            await until(lambda: streams() == (40 if is_older else 1))
+            await until(lambda: streams() == 1)
         for partition in range(40):
             await producer.send_many("many", values, partition=partition)
         async with consumer:

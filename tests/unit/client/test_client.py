@@ -18,6 +18,7 @@ from quorumlog.client.admin.describe import StopCheck
 from quorumlog.client.base import errors
 from quorumlog.local.addresses import free_ports
 from quorumlog.proto import service_pb2
+from tests.support.client.clusters import RealCluster
 from tests.support.fake_node import FakeCluster, Refused
 from tests.support.tokens import token_of
 
@@ -38,6 +39,7 @@ async def test_connecting_fails_in_time_with_every_endpoint_and_its_cause() -> N
         assert server in str(failed.value)
 
 
+@pytest.mark.fake_nodes
 async def test_one_node_that_answers_is_enough_and_the_others_are_found(cluster: FakeCluster) -> None:
     (closed,) = free_ports(1)
     async with AsyncClient([f"127.0.0.1:{closed}", cluster.nodes["n2"].address]) as client:
@@ -48,6 +50,7 @@ async def test_one_node_that_answers_is_enough_and_the_others_are_found(cluster:
         assert client._connection.book.address_of("n3") == cluster.nodes["n3"].address
 
 
+@pytest.mark.fake_nodes
 async def test_a_client_notices_new_nodes_though_none_fails_it(cluster: FakeCluster) -> None:
     async with AsyncClient(cluster.nodes["n2"].address) as client:
         connection = client._connection
@@ -62,6 +65,7 @@ async def test_a_client_notices_new_nodes_though_none_fails_it(cluster: FakeClus
         assert connection.book.address_of("n3") == cluster.nodes["n3"].address
 
 
+@pytest.mark.fake_nodes
 async def test_topics_come_and_go(cluster: FakeCluster) -> None:
     async with AsyncClient(cluster.nodes["n2"].address) as client:
         created = await client.create_topic("new", partitions=2)
@@ -77,6 +81,7 @@ async def test_topics_come_and_go(cluster: FakeCluster) -> None:
         assert client.session_token == token_of(cluster.raft_index)
 
 
+@pytest.mark.fake_nodes
 async def test_that_there_is_no_topic_is_confirmed_before_it_is_believed(cluster: FakeCluster) -> None:
     """After a restart of all, a node answers from a state that it has not replayed to its end."""
     node = cluster.nodes["n1"]
@@ -89,7 +94,7 @@ async def test_that_there_is_no_topic_is_confirmed_before_it_is_believed(cluster
     assert node.described == [0, 2, 0, 2]
 
 
-async def test_offsets_of_all_partitions(cluster: FakeCluster) -> None:
+async def test_offsets_of_all_partitions(cluster: RealCluster) -> None:
     async with AsyncClient(cluster.nodes["n1"].address) as client, client.producer() as producer:
         await producer.send("t", b"1", partition=1)
         assert await client.beginning_offsets("t") == {0: 0, 1: 0, 2: 0}
@@ -97,6 +102,7 @@ async def test_offsets_of_all_partitions(cluster: FakeCluster) -> None:
         assert set(await client.offsets_for_time("t", dt.datetime.now(dt.UTC))) == {0, 1, 2}
 
 
+@pytest.mark.fake_nodes
 async def test_a_write_waits_for_a_leader_and_says_that_there_was_none(cluster: FakeCluster) -> None:
     async with AsyncClient(cluster.nodes["n2"].address, request_timeout_ms=300) as client:
         cluster.leader = None
@@ -108,7 +114,7 @@ async def test_a_write_waits_for_a_leader_and_says_that_there_was_none(cluster: 
         await client.create_topic("new")
 
 
-async def test_a_setting_of_the_cluster_is_changed(cluster: FakeCluster) -> None:
+async def test_a_setting_of_the_cluster_is_changed(cluster: RealCluster) -> None:
     async with AsyncClient(cluster.nodes["n1"].address) as client:
         await client.set_setting("log.sync", "interval")
         assert (await client.settings())[0].value == "interval"
@@ -117,6 +123,7 @@ async def test_a_setting_of_the_cluster_is_changed(cluster: FakeCluster) -> None
 UNKNOWN = Refused("OUTCOME_UNKNOWN", grpc.StatusCode.DEADLINE_EXCEEDED)
 
 
+@pytest.mark.fake_nodes
 async def test_members_come_and_go_and_leadership_moves(cluster: FakeCluster) -> None:
     async with AsyncClient(cluster.nodes["n2"].address) as client:
         assert [member.node_id for member in await client.members()] == ["n1", "n2", "n3"]
@@ -132,6 +139,7 @@ async def test_members_come_and_go_and_leadership_moves(cluster: FakeCluster) ->
         assert await client.transfer_leadership() == "n2"
 
 
+@pytest.mark.fake_nodes
 async def test_adding_waits_on_and_says_at_last_that_it_goes_on(cluster: FakeCluster) -> None:
     async with AsyncClient(cluster.nodes["n1"].address) as client:
         cluster.nodes["n1"].change_faults.extend([UNKNOWN, UNKNOWN])
@@ -142,6 +150,7 @@ async def test_adding_waits_on_and_says_at_last_that_it_goes_on(cluster: FakeClu
         assert "once it is running and has caught up" in failed.value.hint
 
 
+@pytest.mark.fake_nodes
 async def test_a_removal_whose_answer_was_lost_is_done(cluster: FakeCluster) -> None:
     async with AsyncClient(cluster.nodes["n1"].address) as client:
         cluster.nodes["n1"].change_faults.append(UNKNOWN)
@@ -153,6 +162,7 @@ async def test_a_removal_whose_answer_was_lost_is_done(cluster: FakeCluster) -> 
     ("reason", "kind"),
     [("MEMBERSHIP_REFUSED", errors.MembershipRefused), ("TRANSFER_FAILED", errors.TransferFailed)],
 )
+@pytest.mark.fake_nodes
 async def test_what_is_refused_is_not_tried_again(
     cluster: FakeCluster, reason: str, kind: type[errors.QuorumlogError]
 ) -> None:
@@ -165,6 +175,7 @@ async def test_what_is_refused_is_not_tried_again(
         assert (cluster.leader, len(cluster.members)) == ("n1", 3)
 
 
+@pytest.mark.fake_nodes
 async def test_answers_are_as_fresh_as_is_asked(cluster: FakeCluster) -> None:
     async with AsyncClient(cluster.nodes["n1"].address) as client:
         cluster.nodes["n1"].replays = True
@@ -177,7 +188,7 @@ async def test_answers_are_as_fresh_as_is_asked(cluster: FakeCluster) -> None:
         assert cluster.nodes["n1"].consistencies[-1][0] == service_pb2.CONSISTENCY_LINEARIZABLE
 
 
-async def test_a_closed_client_says_so(cluster: FakeCluster) -> None:
+async def test_a_closed_client_says_so(cluster: RealCluster) -> None:
     client = AsyncClient(cluster.nodes["n1"].address)
     async with client:
         producer, consumer = client.producer(), client.consumer("one")

@@ -12,6 +12,7 @@ from quorumlog.client import AsyncClient
 from quorumlog.client.base import errors
 from quorumlog.client.consumer.fetching.stream import FetchStream
 from quorumlog.proto import service_pb2
+from tests.support.client.clusters import RealCluster
 from tests.support.fake_node import FakeCluster, Refused
 from tests.support.tokens import raft_index_of
 from tests.support.waiting import UNIT_S, until
@@ -27,15 +28,8 @@ async def fill(client: AsyncClient, count: int, topic: str = "one", first: int =
             await producer.submit(topic, b"%d" % number)
 
 
-@pytest.fixture(params=["current", "older"])
-def either_release(cluster: FakeCluster, request: pytest.FixtureRequest) -> None:
-    """Run a test with the fetch stream, and with the fallback for nodes before 0.7.0."""
-    cluster.is_older = request.param == "older"
-
-
-@pytest.mark.usefixtures("either_release")
 async def test_records_come_in_order_from_the_start_and_then_as_they_are_appended(
-    cluster: FakeCluster,
+    cluster: RealCluster,
 ) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await fill(client, 20)
@@ -52,7 +46,7 @@ async def test_records_come_in_order_from_the_start_and_then_as_they_are_appende
     ("start", "expected"),
     [("earliest", 0), ("latest", 30), (7, 7), (-5, 25), (-500, 0), (dt.timedelta(days=9999), 0)],
 )
-async def test_it_starts_at_the_given_position(cluster: FakeCluster, start: object, expected: int) -> None:
+async def test_it_starts_at_the_given_position(cluster: RealCluster, start: object, expected: int) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await fill(client, 30)
         consumer = client.consumer("one", start=start, end="latest")
@@ -61,8 +55,7 @@ async def test_it_starts_at_the_given_position(cluster: FakeCluster, start: obje
         assert consumer.finished
 
 
-@pytest.mark.usefixtures("either_release")
-async def test_several_partitions_and_topics_are_read_each_in_its_order(cluster: FakeCluster) -> None:
+async def test_several_partitions_and_topics_are_read_each_in_its_order(cluster: RealCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         async with client.producer() as producer:
             for number in range(90):
@@ -77,7 +70,7 @@ async def test_several_partitions_and_topics_are_read_each_in_its_order(cluster:
 
 
 @pytest.mark.sample(2)
-async def test_nothing_is_an_empty_list_not_an_error(cluster: FakeCluster) -> None:
+async def test_nothing_is_an_empty_list_not_an_error(cluster: RealCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client, client.consumer("one") as consumer:
         assert await consumer.getmany() == []
         assert await consumer.getmany(timeout_ms=20) == []
@@ -93,7 +86,7 @@ async def test_nothing_is_an_empty_list_not_an_error(cluster: FakeCluster) -> No
 @pytest.mark.parametrize("reverse", [False, True])
 @pytest.mark.parametrize("at_once", [1, 7, 29, 30, 31])
 async def test_it_is_finished_when_the_last_record_was_given_and_not_before(
-    cluster: FakeCluster, at_once: int, reverse: bool
+    cluster: RealCluster, at_once: int, reverse: bool
 ) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await fill(client, 30)
@@ -104,7 +97,7 @@ async def test_it_is_finished_when_the_last_record_was_given_and_not_before(
         assert sorted(seen) == list(range(30))
 
 
-async def test_an_unreadable_last_record_raises_before_the_end(cluster: FakeCluster) -> None:
+async def test_an_unreadable_last_record_raises_before_the_end(cluster: RealCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await fill(client, 3)
         consumer = client.consumer(
@@ -118,7 +111,7 @@ async def test_an_unreadable_last_record_raises_before_the_end(cluster: FakeClus
         assert consumer.finished
 
 
-async def test_batches_give_columns(cluster: FakeCluster) -> None:
+async def test_batches_give_columns(cluster: RealCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await fill(client, 50)
         values = [
@@ -129,7 +122,7 @@ async def test_batches_give_columns(cluster: FakeCluster) -> None:
     assert values == [b"%d" % number for number in range(3, 50)]
 
 
-@pytest.mark.usefixtures("either_release")
+@pytest.mark.fake_nodes
 async def test_it_goes_on_at_the_next_offset_when_its_node_goes_away(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await fill(client, 100)
@@ -146,7 +139,7 @@ async def test_it_goes_on_at_the_next_offset_when_its_node_goes_away(cluster: Fa
     assert values == [b"%d" % number for number in range(100)]
 
 
-@pytest.mark.usefixtures("either_release")
+@pytest.mark.fake_nodes
 async def test_a_replica_with_damaged_data_is_left_for_another(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await fill(client, 10)
@@ -156,6 +149,7 @@ async def test_a_replica_with_damaged_data_is_left_for_another(cluster: FakeClus
     assert len(values) == 10
 
 
+@pytest.mark.fake_nodes
 async def test_a_named_node_is_read_and_no_other(cluster: FakeCluster) -> None:
     async with AsyncClient(cluster.nodes["n1"].address, request_timeout_ms=300) as client:
         await fill(client, 10)
@@ -172,6 +166,7 @@ async def test_a_named_node_is_read_and_no_other(cluster: FakeCluster) -> None:
             await client.consumer("one", from_node="n9").start()
 
 
+@pytest.mark.fake_nodes
 async def test_a_client_sees_its_own_writes_on_any_replica(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await fill(client, 1)
@@ -180,6 +175,7 @@ async def test_a_client_sees_its_own_writes_on_any_replica(cluster: FakeCluster)
         assert set(cluster.nodes["n2"].consistencies) == {(session, raft_index_of(client.session_token))}
 
 
+@pytest.mark.fake_nodes
 async def test_committed_reads_need_no_token_and_after_passes_the_given_one(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         async with client.producer() as producer:
@@ -204,6 +200,7 @@ async def test_committed_reads_need_no_token_and_after_passes_the_given_one(clus
             other.consumer("one", after=1.5)  # type: ignore[arg-type]
 
 
+@pytest.mark.fake_nodes
 async def test_linearizable_reads_ask_a_majority_with_every_stream(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await fill(client, 1)
@@ -220,8 +217,7 @@ async def test_linearizable_reads_ask_a_majority_with_every_stream(cluster: Fake
         assert [consistency for consistency, _ in node.consistencies] == [linearizable] * 5
 
 
-@pytest.mark.usefixtures("either_release")
-async def test_the_error_for_a_missing_offset_has_the_range(cluster: FakeCluster) -> None:
+async def test_the_error_for_a_missing_offset_has_the_range(cluster: RealCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await fill(client, 10)
         with pytest.raises(errors.OffsetOutOfRange) as wrong:
@@ -229,8 +225,7 @@ async def test_the_error_for_a_missing_offset_has_the_range(cluster: FakeCluster
         assert (wrong.value.earliest, wrong.value.latest) == (0, 10)
 
 
-@pytest.mark.usefixtures("either_release")
-async def test_seeking_goes_back_and_forth(cluster: FakeCluster) -> None:
+async def test_seeking_goes_back_and_forth(cluster: RealCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await fill(client, 30)
         async with client.consumer("one") as consumer:
@@ -243,7 +238,7 @@ async def test_seeking_goes_back_and_forth(cluster: FakeCluster) -> None:
                 await consumer.seek("one", 1, 0)
 
 
-@pytest.mark.usefixtures("either_release")
+@pytest.mark.fake_nodes
 async def test_a_slow_consumer_buffers_only_so_much(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         async with client.producer(max_batch_size=100_000) as producer:
@@ -261,8 +256,7 @@ async def test_a_slow_consumer_buffers_only_so_much(cluster: FakeCluster) -> Non
             assert [record.offset for record in await consumer.getmany(1000, 3)] == [1, 2, 3]
 
 
-@pytest.mark.usefixtures("either_release")
-async def test_a_missing_topic_is_an_error(cluster: FakeCluster) -> None:
+async def test_a_missing_topic_is_an_error(cluster: RealCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         with pytest.raises(errors.UnknownTopic, match="does not exist"):
             await client.consumer("nope").getone()
@@ -274,7 +268,7 @@ async def test_a_missing_topic_is_an_error(cluster: FakeCluster) -> None:
             await client.consumer().getone()
 
 
-async def test_closing_wakes_who_waits(cluster: FakeCluster) -> None:
+async def test_closing_wakes_who_waits(cluster: RealCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         consumer = client.consumer("one")
         waiting = asyncio.create_task(consumer.getone())
@@ -285,24 +279,8 @@ async def test_closing_wakes_who_waits(cluster: FakeCluster) -> None:
             await waiting
 
 
-async def test_a_full_buffer_closes_an_older_nodes_stream_and_loses_no_record(cluster: FakeCluster) -> None:
-    cluster.is_older = True
-
-    def streams() -> int:
-        return sum(node.streams for node in cluster.nodes.values())
-
-    async with (
-        AsyncClient(addresses(cluster)) as client,
-        client.consumer("one", max_buffered_bytes=500) as consumer,
-    ):
-        await until(streams)
-        await fill(client, 100)
-        await until(lambda: not streams())
-        assert [(await consumer.getone()).offset for _ in range(100)] == list(range(100))
-
-
 async def test_a_reader_that_ends_by_a_bug_raises(
-    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+    cluster: RealCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await fill(client, 3)
@@ -318,7 +296,7 @@ async def test_a_reader_that_ends_by_a_bug_raises(
 
 
 @pytest.mark.parametrize("start", [2**63, -(2**64), "+99999999999999999999999"])
-async def test_a_start_that_no_log_reaches_raises_at_once(cluster: FakeCluster, start: int | str) -> None:
+async def test_a_start_that_no_log_reaches_raises_at_once(cluster: RealCluster, start: int | str) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         with pytest.raises(errors.UnknownOption, match="expected at most"):
             client.consumer("one", start=start)

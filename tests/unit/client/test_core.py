@@ -19,7 +19,7 @@ from quorumlog.client.producer.options import ProducerOptions
 from quorumlog.client.producer.stream import MAX_SEQUENCE, WINDOW
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import decode_batch
-from tests.support.fake_node import FakeCluster, Refused
+from tests.support.fake_node import FakeCluster, Refused, batches_in
 
 TOPIC = "t"
 TIMEOUT_S = 100.0
@@ -65,8 +65,9 @@ class World:
         """Let the log take the oldest request; `refuse` one of its batches, after applying it or not."""
         request = service_pb2.ProduceRequest.FromString(self.network.popleft())
         response = service_pb2.ProduceResponse(correlation=request.correlation)
-        for number, batch in enumerate(request.batches):
-            refused = refuse if number == batch_number % len(request.batches) else ""
+        batches = batches_in(request)
+        for number, batch in enumerate(batches):
+            refused = refuse if number == batch_number % len(batches) else ""
             response.results.append(self._result(batch, refused, apply=apply))
         self.core.on_response(response, self.now_s, "node:1")
 
@@ -92,7 +93,7 @@ class World:
 
     def arrive(self, request: bytes) -> None:
         """Let the log take a request whose response is lost."""
-        for batch in service_pb2.ProduceRequest.FromString(request).batches:
+        for batch in batches_in(service_pb2.ProduceRequest.FromString(request)):
             try:
                 self.log.append(batch)
             except Refused:
@@ -478,5 +479,5 @@ def act(world: World, action: str, number: int) -> None:
 
 def sequences(request: bytes) -> list[tuple[int, int]]:
     """Producer id and sequence of each batch."""
-    batches = service_pb2.ProduceRequest.FromString(request).batches
+    batches = batches_in(service_pb2.ProduceRequest.FromString(request))
     return [(batch.header.producer_id, batch.header.sequence) for batch in batches]

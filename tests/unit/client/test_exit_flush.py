@@ -12,7 +12,7 @@ import pytest
 
 import quorumlog
 from quorumlog.client import AsyncClient, Client
-from tests.support.client.clusters import addresses
+from tests.support.client.clusters import RealCluster, addresses
 from tests.support.fake_node import FakeCluster
 from tests.support.waiting import UNIT_S
 
@@ -99,13 +99,14 @@ async def run(program: str, *arguments: str, exit_code: int = 3) -> str:
     [PLAIN, THREAD, RUN, CLEANUP, LOOP],
     ids=["plain", "thread", "run", "cleanup", "loop"],
 )
-async def test_what_was_accepted_is_delivered_at_the_end(cluster: FakeCluster, program: str) -> None:
+async def test_what_was_accepted_is_delivered_at_the_end(cluster: RealCluster, program: str) -> None:
     assert await run(program, cluster.nodes["n1"].address, "60000") == ""
     assert cluster.partition("one", 0).next_offset == COUNT
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("program", [PLAIN, THREAD, RUN, LOOP, CLOSED_LOOP])
+@pytest.mark.fake_nodes
 async def test_what_cannot_be_delivered_in_time_is_counted_on_stderr(
     cluster: FakeCluster, program: str
 ) -> None:
@@ -134,14 +135,14 @@ async def test_an_embedded_log_that_is_not_closed_keeps_everything(tmp_path: Pat
 
 
 @pytest.mark.slow
-async def test_a_forked_child_neither_sends_nor_counts_what_its_parent_accepted(cluster: FakeCluster) -> None:
+async def test_a_forked_child_neither_sends_nor_counts_what_its_parent_accepted(cluster: RealCluster) -> None:
     fork = "import os\nif os.fork() == 0: sys.exit(0)\nos.wait()\nsys.exit(3)"
     said = await run(PLAIN.replace("sys.exit(3)", fork), cluster.nodes["n1"].address, "60000")
     assert "quorumlog:" not in said  # gRPC has something to say, though
     assert cluster.partition("one", 0).next_offset == COUNT
 
 
-async def test_a_producer_whose_tasks_were_cancelled_goes_on(cluster: FakeCluster) -> None:
+async def test_a_producer_whose_tasks_were_cancelled_goes_on(cluster: RealCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client, client.producer() as producer:
         await producer.submit("one", b"before")
         for task in asyncio.all_tasks() - {asyncio.current_task()}:
@@ -153,7 +154,7 @@ async def test_a_producer_whose_tasks_were_cancelled_goes_on(cluster: FakeCluste
 
 
 @pytest.mark.slow
-async def test_what_is_not_closed_is_warned_of(cluster: FakeCluster) -> None:
+async def test_what_is_not_closed_is_warned_of(cluster: RealCluster) -> None:
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", ResourceWarning)
 
@@ -184,7 +185,7 @@ def test_an_embedded_log_that_is_not_closed_is_warned_of(tmp_path: Path) -> None
 
 
 @pytest.mark.slow
-async def test_what_is_closed_is_not(cluster: FakeCluster) -> None:
+async def test_what_is_closed_is_not(cluster: RealCluster) -> None:
     program = PLAIN.replace("sys.exit(3)", "client.close()\nsys.exit(3)")
     environment_free = program.replace(
         "import sys", "import sys, warnings\nwarnings.simplefilter('always')", 1

@@ -30,6 +30,7 @@ from tests.support.waiting import until
         ("admin", "", True),
     ],
 )
+@pytest.mark.fake_nodes
 async def test_only_a_failure_that_explains_nothing_starts_a_discovery(
     cluster, monkeypatch, write, refusal, asks
 ):

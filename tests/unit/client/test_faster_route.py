@@ -100,6 +100,7 @@ async def test_a_group_member_asks_the_leader_for_its_fast_wire_before_it_joins(
         await wire_link.close()
 
 
+@pytest.mark.fake_nodes
 async def test_a_producer_leaves_a_follower_once_the_leader_responds(near):
     leader = near.nodes["n1"]
     await leader.stop()

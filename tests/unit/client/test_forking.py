@@ -10,8 +10,7 @@ import sys
 
 import pytest
 
-from tests.support.client.clusters import addresses
-from tests.support.fake_node import FakeCluster
+from tests.support.client.clusters import RealCluster, addresses
 from tests.support.waiting import UNIT_S
 
 CHILDREN = 30
@@ -242,7 +241,7 @@ log.close()
 @pytest.mark.parametrize("program", [pytest.param(program, id=name) for name, program in PROGRAMS.items()])
 @pytest.mark.parametrize("start", [START, NO_HOOKS + START], ids=["hooks", "no hooks"])
 @pytest.mark.sample(8)
-async def test_a_fork(cluster: FakeCluster, start: str, program: str, tmp_path: object) -> None:
+async def test_a_fork(cluster: RealCluster, start: str, program: str, tmp_path: object) -> None:
     servers = ",".join(addresses(cluster))
     children = 3 if "needs_wire" in program or ".close() or" in program or ".open(" in program else CHILDREN
     arguments = ["-c", start + program, servers, f"{tmp_path}/log", str(children), str(cluster.has_wire)]

@@ -185,6 +185,7 @@ def test_an_interrupted_submit_delivers_its_record_or_never_accepted_it(client: 
     assert stored == sorted({*stored, *returned})
 
 
+@pytest.mark.fake_nodes
 def test_threads_share_a_producer_through_lost_streams(client: Client, distant: FakeCluster) -> None:
     shared: list[bytes] = []
 

@@ -10,7 +10,7 @@ from typing import Any, TypeAlias
 import pytest
 
 from quorumlog.client import AsyncClient, Client, Consumer, ProducerRecord, Record, RecordBatch
-from tests.support.client.clusters import addresses, fill
+from tests.support.client.clusters import RealCluster, addresses, fill
 from tests.support.fake_node import FakeCluster
 from tests.support.interruptions import Interruption, interrupted
 from tests.support.waiting import UNIT_S
@@ -65,7 +65,7 @@ def filled(distant: FakeCluster) -> FakeCluster:
     "ways", [[one], [getone], [getmany], [batch], WAYS], ids=lambda ways: ways[0].__name__
 )
 def test_every_record_is_given_once_wherever_a_signal_handler_raises(
-    filled: FakeCluster, ways: list[Callable[[Consumer], Taken]], reverse: bool
+    filled: RealCluster, ways: list[Callable[[Consumer], Taken]], reverse: bool
 ) -> None:
     choice = random.Random(11)
     with Client(addresses(filled)) as client:
@@ -104,6 +104,7 @@ async def cancelled_in_turn(call: Coroutine[Any, Any, Any], turn: int) -> tuple[
 
 
 @pytest.mark.parametrize("reverse", [False, True])
+@pytest.mark.fake_nodes
 async def test_a_read_that_is_cancelled_in_any_turn_of_the_loop_takes_nothing(
     cluster: FakeCluster, reverse: bool
 ) -> None:
@@ -146,7 +147,7 @@ async def read_with_cancellations(client: AsyncClient, choice: random.Random, *,
 
 
 async def test_a_call_that_moves_a_consumer_leaves_it_reading_whenever_it_is_cancelled(
-    cluster: FakeCluster,
+    cluster: RealCluster,
 ) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await fill(client, 3, "t")

@@ -32,6 +32,7 @@ def stall(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.parametrize("inner", [True, False], ids=["producer block", "client block"])
+@pytest.mark.fake_nodes
 async def test_an_exception_names_the_abandoned_records(
     both: Both, inner: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -55,6 +56,7 @@ async def leave(both: Both, *, inner: bool) -> None:
         raise KeyError
 
 
+@pytest.mark.fake_nodes
 async def test_refused_records_are_reported_too_and_delivered_ones_are_not(both: Both) -> None:
     connect, cluster = both
     async with connect(addresses(cluster)) as client:
@@ -74,6 +76,7 @@ async def submit_and_leave(client: Any) -> None:
         raise KeyError
 
 
+@pytest.mark.fake_nodes
 async def test_closing_the_client_raises_for_undelivered_records_and_closes_all(both: Both) -> None:
     connect, cluster = both
     client = connect(addresses(cluster))
@@ -117,6 +120,7 @@ asyncio.run(main())
 
 @pytest.mark.slow
 @pytest.mark.parametrize("script", [SYNCHRONOUS, ASYNCHRONOUS], ids=["sync", "aio"])
+@pytest.mark.fake_nodes
 async def test_ctrl_c_ends_a_flush_and_reports_undelivered_records(cluster: FakeCluster, script: str) -> None:
     cluster.nodes["n1"].faults.extend([Fault.HANG] * 100)
     command = [sys.executable, "-c", script.format(address=cluster.nodes["n1"].address)]

@@ -19,7 +19,7 @@ import quorumlog
 from quorumlog.client import AsyncClient, InvalidBatch
 from quorumlog.client.metrics import catalogue, otel, prometheus
 from quorumlog.client.metrics.catalogue import Metric
-from tests.support.client.clusters import addresses, fill
+from tests.support.client.clusters import RealCluster, addresses, fill
 from tests.support.fake_node import FakeCluster, Fault
 from tests.support.waiting import eventually
 
@@ -80,6 +80,7 @@ async def test_a_producers_buffer_and_latency(client: AsyncClient, read: Read) -
     assert lingered_s < read(catalogue.DELIVERY, "sum", topic="one") < clock() - began_s
 
 
+@pytest.mark.fake_nodes
 async def test_retries_and_failures(near: FakeCluster, client: AsyncClient, read: Read) -> None:
     async with client.producer() as producer:
         near.nodes["n1"].faults.extend([Fault.BUSY, Fault.BUSY])
@@ -93,6 +94,7 @@ async def test_retries_and_failures(near: FakeCluster, client: AsyncClient, read
     assert read(catalogue.FAILED, topic="one", error="BAD_BATCH") == 2
 
 
+@pytest.mark.fake_nodes
 async def test_a_call_counts_once_with_its_retries(
     near: FakeCluster, client: AsyncClient, read: Read
 ) -> None:
@@ -140,7 +142,7 @@ async def test_a_closed_registration_reports_nothing(client: AsyncClient) -> Non
 
 
 @pytest.mark.slow
-def test_other_programs_import_neither_library(distant: FakeCluster) -> None:
+def test_other_programs_import_neither_library(distant: RealCluster) -> None:
     program = """
 import sys, quorumlog
 with quorumlog.Client(sys.argv[1]) as client:

@@ -13,8 +13,7 @@ import pydantic
 import pytest
 
 from quorumlog.client import Client, MissingExtra, ModelDeserializer, ModelSerializer, WrongType
-from tests.support.client.clusters import addresses
-from tests.support.fake_node import FakeCluster
+from tests.support.client.clusters import RealCluster, addresses
 
 
 class Size(Enum):
@@ -65,7 +64,7 @@ def test_what_is_written_is_read(value: Any) -> None:
     assert ModelDeserializer(type(value))(written) == value
 
 
-def test_records_of_a_model_through_a_cluster(distant: FakeCluster) -> None:
+def test_records_of_a_model_through_a_cluster(distant: RealCluster) -> None:
     with Client(addresses(distant)) as client:
         with client.producer(value_serializer=ModelSerializer(Order)) as producer:
             producer.send("one", FULL)

@@ -37,6 +37,7 @@ async def one_by_one(client: Any, count: int) -> None:
             await producer.send("one", b"%d" % number)
 
 
+@pytest.mark.fake_nodes
 async def test_starts_and_ends(both: Both) -> None:
     connect, cluster = both
     async with connect(addresses(cluster)) as client:
@@ -108,6 +109,7 @@ async def test_backwards_keys_times_and_headers_stay_with_their_records(both: Bo
     assert [record.headers for record in forwards][:2] == [(), (("h", b"1"),)]
 
 
+@pytest.mark.fake_nodes
 async def test_backwards_ends_at_what_retention_has_left(both: Both) -> None:
     connect, cluster = both
     async with connect(addresses(cluster)) as client:
@@ -123,6 +125,7 @@ async def test_backwards_ends_at_what_retention_has_left(both: Both) -> None:
         assert await values(client.consumer("one", reverse=True)) == [19, 18, 17, 16, 15]
 
 
+@pytest.mark.fake_nodes
 async def test_backwards_goes_on_at_another_node(both: Both) -> None:
     connect, cluster = both
     async with connect(addresses(cluster)) as client:
@@ -146,6 +149,7 @@ async def test_seeking_backwards(both: Both) -> None:
             assert [record.offset async for record in consumer] == []
 
 
+@pytest.mark.fake_nodes
 async def test_seeking_anywhere_a_consumer_may_start(both: Both) -> None:
     connect, cluster = both
     async with connect(addresses(cluster)) as client:
@@ -230,6 +234,7 @@ async def test_pausing_while_iterating(both: Both) -> None:
             assert int((await anext(aiter(consumer))).value) == 1
 
 
+@pytest.mark.fake_nodes
 async def test_offsets_of_the_log(both: Both) -> None:
     connect, cluster = both
     async with connect(addresses(cluster)) as client:
@@ -245,6 +250,7 @@ async def test_offsets_of_the_log(both: Both) -> None:
         assert await client.offsets_for_time("one", LONG_AGO) == {0: 0}
 
 
+@pytest.mark.fake_nodes
 async def test_the_leader_is_read_and_the_next_one_when_it_goes_away(both: Both) -> None:
     connect, cluster = both
     async with connect(cluster.nodes["n2"].address) as client:
@@ -258,6 +264,7 @@ async def test_the_leader_is_read_and_the_next_one_when_it_goes_away(both: Both)
         assert len(cluster.nodes["n3"].fetches) > 1
 
 
+@pytest.mark.fake_nodes
 async def test_without_a_leader_reading_it_says_so(both: Both) -> None:
     connect, cluster = both
     async with connect(addresses(cluster), request_timeout_ms=300) as client:
@@ -267,6 +274,7 @@ async def test_without_a_leader_reading_it_says_so(both: Both) -> None:
 
 
 @pytest.mark.sample(2)
+@pytest.mark.fake_nodes
 async def test_the_nearest_answers_soonest(both: Both) -> None:
     connect, cluster = both
     for far in ("n1", "n3"):

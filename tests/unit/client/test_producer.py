@@ -13,14 +13,11 @@ from quorumlog.client.base import errors
 from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.producer import sender as module
 from quorumlog.proto.batch import decode_batch
+from quorumlog.proto.service_pb2 import DeleteTopicRequest
+from tests.support.client.clusters import RealCluster, stored
 from tests.support.fake_node import FakeCluster, Fault, Refused
 from tests.support.tokens import token_of
 from tests.support.waiting import UNIT_S
-
-
-def stored(cluster: FakeCluster, topic: str = "one", partition: int = 0) -> list[bytes | None]:
-    batches = cluster.topics[topic][partition].batches
-    return [value for each in batches for value in decode_batch(each.header, each.body).values]
 
 
 def addresses(cluster: FakeCluster) -> list[str]:
@@ -31,6 +28,7 @@ def all_requests(cluster: FakeCluster) -> int:
     return sum(node.requests for node in cluster.nodes.values())
 
 
+@pytest.mark.fake_nodes
 async def test_a_record_is_acknowledged_with_its_place(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client, client.producer() as producer:
         metadata = await producer.send("one", b"value", key=b"key", headers={"h": b"1"}, timestamp_ms=5)
@@ -38,7 +36,7 @@ async def test_a_record_is_acknowledged_with_its_place(cluster: FakeCluster) -> 
         assert metadata[:3] == ("one", 0, 0)
         assert metadata.token == client.session_token == token_of(cluster.raft_index)
         assert metadata.sync_policy == "always"
-    (batch,) = cluster.topics["one"][0].batches
+    (batch,) = await cluster.batches("one")
     (record,) = decode_batch(batch.header, batch.body).records()
     assert (record.value, record.key, record.headers, record.timestamp_ms) == (
         b"value",
@@ -48,6 +46,7 @@ async def test_a_record_is_acknowledged_with_its_place(cluster: FakeCluster) -> 
     )
 
 
+@pytest.mark.fake_nodes
 async def test_records_sent_together_share_a_request(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client, client.producer() as producer:
         await producer.send("one", b"first")
@@ -57,6 +56,7 @@ async def test_records_sent_together_share_a_request(cluster: FakeCluster) -> No
         assert all_requests(cluster) - before <= 3
 
 
+@pytest.mark.fake_nodes
 async def test_a_leader_that_was_named_in_vain_is_asked_again(cluster: FakeCluster) -> None:
     """The producer woke only at the end of a pause, and there is no pause if the leader is known."""
     for node in cluster.nodes.values():
@@ -74,7 +74,7 @@ async def test_a_leader_that_was_named_in_vain_is_asked_again(cluster: FakeClust
             assert (await delivery).offset == 0
 
 
-async def test_a_sender_that_comes_late_does_not_pass_those_who_wait(cluster: FakeCluster) -> None:
+async def test_a_sender_that_comes_late_does_not_pass_those_who_wait(cluster: RealCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client, client.producer() as producer:
         # All of these wait to be told how many partitions there are; they go on one after the other.
         early = [asyncio.create_task(producer.submit("one", b"%d" % number)) for number in range(5)]
@@ -82,9 +82,10 @@ async def test_a_sender_that_comes_late_does_not_pass_those_who_wait(cluster: Fa
             await asyncio.sleep(0)
         await producer.submit("one", b"late")
         await asyncio.gather(*early)
-    assert stored(cluster) == [b"0", b"1", b"2", b"3", b"4", b"late"]
+    assert await stored(cluster) == [b"0", b"1", b"2", b"3", b"4", b"late"]
 
 
+@pytest.mark.fake_nodes
 async def test_a_client_that_knows_a_follower_goes_to_the_leader(cluster: FakeCluster) -> None:
     async with AsyncClient(cluster.nodes["n2"].address) as client, client.producer() as producer:
         await producer.send("one", b"1")
@@ -92,6 +93,7 @@ async def test_a_client_that_knows_a_follower_goes_to_the_leader(cluster: FakeCl
     assert cluster.nodes["n2"].requests == 0
 
 
+@pytest.mark.fake_nodes
 async def test_a_client_that_asks_for_it_leaves_forwarding_to_the_node(cluster: FakeCluster) -> None:
     async with AsyncClient(cluster.nodes["n2"].address, route="any") as client, client.producer() as producer:
         await producer.send("one", b"1")
@@ -111,6 +113,7 @@ async def test_a_client_that_asks_for_it_leaves_forwarding_to_the_node(cluster: 
         Fault.HANG,
     ],
 )
+@pytest.mark.fake_nodes
 async def test_after_any_failure_every_record_is_there_once_and_in_order(
     cluster: FakeCluster, fault: Fault
 ) -> None:
@@ -122,10 +125,11 @@ async def test_after_any_failure_every_record_is_there_once_and_in_order(
             node.faults.extend([fault] * 2)
         deliveries = [await producer.submit("one", value) for value in expected[1:]]
         offsets = [(await delivery).offset for delivery in deliveries]
-    assert stored(cluster) == expected
+    assert await stored(cluster) == expected
     assert offsets == list(range(1, 300))
 
 
+@pytest.mark.fake_nodes
 async def test_another_leader_is_found_when_the_leader_goes_away(cluster: FakeCluster) -> None:
     async with AsyncClient(cluster.nodes["n1"].address) as client, client.producer() as producer:
         await producer.send("one", b"1")
@@ -137,6 +141,7 @@ async def test_another_leader_is_found_when_the_leader_goes_away(cluster: FakeCl
     assert cluster.nodes["n3"].requests >= 1
 
 
+@pytest.mark.fake_nodes
 async def test_a_leader_that_says_that_it_no_longer_leads_is_left(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client, client.producer() as producer:
         await producer.send("one", b"1")
@@ -145,6 +150,7 @@ async def test_a_leader_that_says_that_it_no_longer_leads_is_left(cluster: FakeC
     assert cluster.nodes["n2"].requests == 1
 
 
+@pytest.mark.fake_nodes
 async def test_a_record_that_is_refused_for_good_fails_and_others_do_not(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client, client.producer() as producer:
         await producer.send("one", b"0")
@@ -152,9 +158,10 @@ async def test_a_record_that_is_refused_for_good_fails_and_others_do_not(cluster
         with pytest.raises(errors.InvalidBatch):
             await producer.send("one", b"1")
         await producer.send("one", b"2")
-    assert stored(cluster) == [b"0", b"2"]
+    assert await stored(cluster) == [b"0", b"2"]
 
 
+@pytest.mark.fake_nodes
 async def test_the_delivery_timeout_says_unknown_with_the_endpoints_tried(cluster: FakeCluster) -> None:
     client = AsyncClient(addresses(cluster), attempt_timeout_ms=100)
     async with client, client.producer(delivery_timeout_ms=500) as producer:
@@ -167,6 +174,7 @@ async def test_the_delivery_timeout_says_unknown_with_the_endpoints_tried(cluste
         assert cluster.nodes["n1"].address in str(failed.value)
 
 
+@pytest.mark.fake_nodes
 async def test_a_leader_that_sleeps_is_left_when_the_others_follow_another(cluster: FakeCluster) -> None:
     """Its connection stands, and it will answer when it wakes up, minutes later perhaps."""
     client = AsyncClient(addresses(cluster), attempt_timeout_ms=60_000)
@@ -177,10 +185,11 @@ async def test_a_leader_that_sleeps_is_left_when_the_others_follow_another(clust
         cluster.leader = "n2"
         async with asyncio.timeout(20):
             await producer.send("one", b"2")
-    assert stored(cluster) == [b"1", b"2"]
+    assert await stored(cluster) == [b"1", b"2"]
 
 
 @pytest.mark.slow
+@pytest.mark.fake_nodes
 async def test_a_slow_leader_that_answers_pings_is_left_only_when_it_is_deposed(cluster):
     def asked():
         return cluster.nodes["n2"].statuses + cluster.nodes["n3"].statuses
@@ -196,9 +205,10 @@ async def test_a_slow_leader_that_answers_pings_is_left_only_when_it_is_deposed(
         assert producer._sender._stream is stream
         cluster.leader = "n2"
         await waiting
-    assert stored(cluster) == [b"1", b"2"]
+    assert await stored(cluster) == [b"1", b"2"]
 
 
+@pytest.mark.fake_nodes
 async def test_flush_raises_for_undelivered_records_that_no_task_awaited(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         producer = client.producer()
@@ -211,22 +221,23 @@ async def test_flush_raises_for_undelivered_records_that_no_task_awaited(cluster
         await producer.close()
 
 
-async def test_leaving_the_block_flushes(cluster: FakeCluster) -> None:
+async def test_leaving_the_block_flushes(cluster: RealCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         async with client.producer() as producer:
             for number in range(50):
                 await producer.submit("one", b"%d" % number)
-        assert len(stored(cluster)) == 50
+        assert len(await stored(cluster)) == 50
         with pytest.raises(errors.ClientClosed):
             await producer.send("one", b"late")
 
 
-async def test_leaving_the_client_flushes_its_producers(cluster: FakeCluster) -> None:
+async def test_leaving_the_client_flushes_its_producers(cluster: RealCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await client.producer().submit("one", b"1")
-    assert stored(cluster) == [b"1"]
+    assert await stored(cluster) == [b"1"]
 
 
+@pytest.mark.fake_nodes
 async def test_the_buffer_is_bounded_and_senders_wait_in_turn(cluster: FakeCluster) -> None:
     client = AsyncClient(addresses(cluster))
     async with client, client.producer(buffer_memory=1000, max_batch_size=300) as producer:
@@ -240,9 +251,10 @@ async def test_the_buffer_is_bounded_and_senders_wait_in_turn(cluster: FakeClust
         await cluster.nodes["n1"].stop()
         cluster.leader = "n2"
         await asyncio.gather(*tasks)
-    assert stored(cluster) == [b"first", *(b"%03d" % number for number in range(100))]
+    assert await stored(cluster) == [b"first", *(b"%03d" % number for number in range(100))]
 
 
+@pytest.mark.fake_nodes
 async def test_a_full_buffer_that_never_empties_is_an_error(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster), attempt_timeout_ms=10_000) as client:
         producer = client.producer(buffer_memory=1, delivery_timeout_ms=300)
@@ -256,44 +268,45 @@ async def test_a_full_buffer_that_never_empties_is_an_error(cluster: FakeCluster
         await producer.close()
 
 
-async def test_cancelling_one_sender_leaves_the_others_alone(cluster: FakeCluster) -> None:
+async def test_cancelling_one_sender_leaves_the_others_alone(cluster: RealCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client, client.producer() as producer:
         await producer.send("one", b"0")
         one, other = (asyncio.create_task(producer.send("one", value)) for value in (b"1", b"2"))
         await asyncio.sleep(0)
         one.cancel()
         assert (await other).offset == 2
-    assert stored(cluster) == [b"0", b"1", b"2"]
+    assert await stored(cluster) == [b"0", b"1", b"2"]
 
 
-async def test_many_values_are_stored_in_order_in_few_batches(cluster: FakeCluster) -> None:
+async def test_many_values_are_stored_in_order_in_few_batches(cluster: RealCluster) -> None:
     values = [b"%d" % number for number in range(10_000)]
     async with AsyncClient(addresses(cluster)) as client, client.producer(max_batch_size=8192) as producer:
         batches = await producer.send_many("one", values)
         spread = await producer.send_many("t", values)
-    assert stored(cluster) == values
+    assert await stored(cluster) == values
     assert sum(batch.count for batch in batches) == 10_000
     assert batches[1].record(5).offset == batches[0].count + 5
     assert {batch.partition for batch in spread} == {0, 1, 2}
 
 
 @pytest.mark.parametrize("codec", ["lz4", "zstd"])
-async def test_values_may_be_compressed(cluster: FakeCluster, codec: str) -> None:
+async def test_values_may_be_compressed(cluster: RealCluster, codec: str) -> None:
     lines = [hashlib.md5(b"%d" % number).hexdigest().encode() * 2 for number in range(1000)]
     async with AsyncClient(addresses(cluster)) as client, client.producer(compression_type=codec) as producer:
         await producer.send_many("one", lines)
-    assert stored(cluster) == lines
-    assert sum(len(batch.body) for batch in cluster.topics["one"][0].batches) < 50_000
+    assert await stored(cluster) == lines
+    assert sum(len(batch.body) for batch in await cluster.batches("one")) < 50_000
 
 
-async def test_keys_decide_the_partition_and_nulls_stay_nulls(cluster: FakeCluster) -> None:
+async def test_keys_decide_the_partition_and_nulls_stay_nulls(cluster: RealCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client, client.producer() as producer:
         places = {(await producer.send("t", None, key=b"foobar")).partition for _ in range(3)}
         (place,) = places
         assert (await producer.send("t", b"", key=b"foobar", partition=2)).partition == 2
-    assert stored(cluster, "t", place)[:3] == [None] * 3
+    assert (await stored(cluster, "t", place))[:3] == [None] * 3
 
 
+@pytest.mark.fake_nodes
 async def test_final_errors_are_raised_at_once(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client, client.producer(max_record_size=10) as producer:
         with pytest.raises(errors.UnknownTopic) as unknown:
@@ -320,15 +333,16 @@ def test_options_that_do_not_exist_or_fit_are_refused() -> None:
         AsyncClient(route="nearest")  # type: ignore[arg-type]
 
 
-async def test_a_deleted_topic_is_an_error(cluster: FakeCluster) -> None:
+async def test_a_deleted_topic_is_an_error(cluster: RealCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client, client.producer() as producer:
         await producer.send("one", b"1")
-        del cluster.topics["one"]
+        await cluster.node.topics.DeleteTopic(DeleteTopicRequest(name="one"))
         with pytest.raises(errors.UnknownTopic):
             await producer.send("one", b"2")
 
 
 @pytest.mark.parametrize("idempotent", [True, False])
+@pytest.mark.fake_nodes
 async def test_a_stream_that_is_refused_is_no_unknown_outcome(cluster: FakeCluster, idempotent: bool) -> None:
     """gRPC's core forgets the status if a write comes between: it was 'unknown' once in a while."""
     denied = Refused("PERMISSION_DENIED", grpc.StatusCode.PERMISSION_DENIED)
@@ -339,9 +353,10 @@ async def test_a_stream_that_is_refused_is_no_unknown_outcome(cluster: FakeClust
             producer = client.producer(enable_idempotence=idempotent)
             with pytest.raises(errors.PermissionDenied):
                 await producer.send("one", b"no")
-    assert stored(cluster) == []
+    assert await stored(cluster) == []
 
 
+@pytest.mark.fake_nodes
 async def test_a_stream_that_no_leader_takes_is_tried_again_without_idempotence_too(
     cluster: FakeCluster,
 ) -> None:
@@ -357,7 +372,7 @@ async def test_a_stream_that_no_leader_takes_is_tried_again_without_idempotence_
         for node in cluster.nodes.values():
             node.refuses_streams = None
         assert (await sending).offset == 0
-    assert stored(cluster) == [b"value"]
+    assert await stored(cluster) == [b"value"]
 
 
 async def full(cluster: FakeCluster, client: AsyncClient) -> AsyncProducer:
@@ -378,6 +393,7 @@ async def waiting(producer: AsyncProducer, *values: bytes) -> list[asyncio.Task[
     return tasks
 
 
+@pytest.mark.fake_nodes
 async def test_a_sender_that_is_cancelled_in_the_turn_in_which_it_gets_room_does_not_send(
     cluster: FakeCluster,
 ) -> None:
@@ -394,6 +410,7 @@ async def test_a_sender_that_is_cancelled_in_the_turn_in_which_it_gets_room_does
         await producer._stop()
 
 
+@pytest.mark.fake_nodes
 async def test_no_sender_passes_an_admitted_one_that_does_not_run_yet(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         producer = await full(cluster, client)
@@ -405,9 +422,10 @@ async def test_no_sender_passes_an_admitted_one_that_does_not_run_yet(cluster: F
         await (await early)
         with pytest.raises(errors.DeliveryFailed, match="to make room"):
             await producer.flush()
-        assert stored(cluster)[-2:] == [b"early", b"late"]
+        assert (await stored(cluster))[-2:] == [b"early", b"late"]
 
 
+@pytest.mark.fake_nodes
 async def test_a_cancelled_delivery_leaves_nothing_behind(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         producer = await full(cluster, client)
@@ -423,6 +441,7 @@ async def test_a_cancelled_delivery_leaves_nothing_behind(cluster: FakeCluster) 
 
 
 @pytest.mark.slow
+@pytest.mark.fake_nodes
 async def test_what_was_accepted_is_known_when_sending_many_is_cancelled(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         producer = client.producer(buffer_memory=1000, max_batch_size=100)
@@ -450,7 +469,7 @@ async def test_what_was_accepted_is_known_when_sending_many_is_cancelled(cluster
         for node in cluster.nodes.values():
             node.stalled = False
         await asyncio.gather(*many)
-        assert stored(cluster) == [b"first", *values[:accepted]]
+        assert await stored(cluster) == [b"first", *values[:accepted]]
         assert len(await producer.submit_records("one", records[:3], accepted=one_by_one)) == 3
         assert len(one_by_one) == 3
         assert await producer.submit_records("one", records[3:5], accepted=one_by_one) == one_by_one[3:]
@@ -459,6 +478,7 @@ async def test_what_was_accepted_is_known_when_sending_many_is_cancelled(cluster
 
 @pytest.mark.slow
 @pytest.mark.parametrize("known", [True, False], ids=["the topic is known", "nothing is known"])
+@pytest.mark.fake_nodes
 async def test_a_delivery_ends_in_time_though_the_nodes_are_asleep(cluster: FakeCluster, known: bool) -> None:
     """The writer waits for a node then; it was the only one to look at deadlines."""
     client = AsyncClient(addresses(cluster), attempt_timeout_ms=600_000, request_timeout_ms=600_000)
@@ -474,6 +494,7 @@ async def test_a_delivery_ends_in_time_though_the_nodes_are_asleep(cluster: Fake
 
 
 @pytest.mark.parametrize("fault", [Fault.NO_LEADER, Fault.DROP_BEFORE])
+@pytest.mark.fake_nodes
 async def test_a_pause_ends_in_time(
     cluster: FakeCluster, fault: Fault, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -488,6 +509,7 @@ async def test_a_pause_ends_in_time(
         await producer.send("one", b"after a pause")
 
 
+@pytest.mark.fake_nodes
 async def test_a_relayed_stream_leaves_a_node_without_a_leader(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster), route="any") as client:
         producer = client.producer(delivery_timeout_ms=int(5000 * UNIT_S))

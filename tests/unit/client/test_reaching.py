@@ -52,6 +52,7 @@ async def test_silent_endpoints_cause_no_delay(both: Both) -> None:
         await client.close()
 
 
+@pytest.mark.fake_nodes
 async def test_without_a_leader_every_node_says_so(both: Both) -> None:
     connect, cluster = both
     cluster.leader = None
@@ -63,6 +64,7 @@ async def test_without_a_leader_every_node_says_so(both: Both) -> None:
         assert await client.end_offsets("one") == {0: 0}
 
 
+@pytest.mark.fake_nodes
 async def test_a_leader_that_comes_in_time_is_enough(both: Both) -> None:
     connect, cluster = both
     cluster.leader = None
@@ -76,6 +78,7 @@ async def test_a_leader_that_comes_in_time_is_enough(both: Both) -> None:
     await client.close()
 
 
+@pytest.mark.fake_nodes
 async def test_a_server_that_is_no_node_is_reported_at_once_and_skipped(both: Both) -> None:
     connect, cluster = both
     alien = grpc.aio.server(options=PINGS)

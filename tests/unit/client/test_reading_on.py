@@ -142,6 +142,7 @@ async def test_an_error_that_ends_a_reader_is_raised_and_it_reads_on(
             assert sorted(offsets) == [0, 1]
 
 
+@pytest.mark.fake_nodes
 def test_a_consumer_that_no_variable_refers_to_is_closed(distant: FakeCluster) -> None:
     with Client(addresses(distant)) as client:
         with client.producer() as producer:

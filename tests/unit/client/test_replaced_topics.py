@@ -67,6 +67,7 @@ async def test_a_new_topic_is_read_from_its_start_when_the_consumer_was_told(
         assert await values(consumer, 20) == list(range(100, 120))
 
 
+@pytest.mark.fake_nodes
 async def test_reading_backwards_begins_again_at_the_new_end(both: Both) -> None:
     connect, cluster = both
     for node in cluster.nodes.values():
@@ -82,6 +83,7 @@ async def test_reading_backwards_begins_again_at_the_new_end(both: Both) -> None
             assert await values(consumer, 20) == list(range(319, 299, -1))
 
 
+@pytest.mark.fake_nodes
 async def test_a_consumer_that_was_cut_off_meanwhile_gets_the_error(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client, client.consumer("one") as consumer:
         await fill(client, 10)

@@ -166,6 +166,7 @@ async def test_the_users_partitioner_decides_unless_a_partition_is_given(both: B
             await producer.send("t", b"1", b"wrong")
 
 
+@pytest.mark.fake_nodes
 async def test_a_callback_gets_the_outcome_of_each_record(both: Both) -> None:
     connect, cluster = both
     told: list[tuple[str | None, int]] = []
@@ -193,6 +194,7 @@ async def test_a_callback_gets_the_outcome_of_each_record(both: Both) -> None:
             assert own == [3, -1]
 
 
+@pytest.mark.fake_nodes
 async def test_records_linger_for_others_until_they_are_waited_for(both: Both) -> None:
     connect, cluster = both
     requests = cluster.nodes["n1"]

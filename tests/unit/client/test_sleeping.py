@@ -49,6 +49,7 @@ TO_THE_LEADER: dict[str, Call] = {
 @pytest.mark.sample(8)
 @pytest.mark.parametrize("awake", ["n1", "n3"])
 @pytest.mark.parametrize("call", READS.values(), ids=READS.keys())
+@pytest.mark.fake_nodes
 async def test_one_node_that_is_awake_answers_reads(cluster: FakeCluster, call: Call, awake: str) -> None:
     client = AsyncClient(addresses(cluster), request_timeout_ms=HOUR_MS, attempt_timeout_ms=HOUR_MS)
     async with asyncio.timeout(20 * UNIT_S), client:
@@ -61,6 +62,7 @@ async def test_one_node_that_is_awake_answers_reads(cluster: FakeCluster, call: 
 
 
 @pytest.mark.parametrize("call", TO_THE_LEADER.values(), ids=TO_THE_LEADER.keys())
+@pytest.mark.fake_nodes
 async def test_a_new_leader_is_found_while_the_old_one_sleeps(cluster: FakeCluster, call: Call) -> None:
     client = AsyncClient(addresses(cluster), request_timeout_ms=HOUR_MS, attempt_timeout_ms=HOUR_MS)
     async with asyncio.timeout(20 * UNIT_S), client:
@@ -72,6 +74,7 @@ async def test_a_new_leader_is_found_while_the_old_one_sleeps(cluster: FakeClust
 
 @pytest.mark.sample(18)
 @pytest.mark.parametrize("call", READS.values(), ids=READS.keys())
+@pytest.mark.fake_nodes
 async def test_a_read_that_no_node_answers_ends_as_a_timeout(cluster: FakeCluster, call: Call) -> None:
     client = AsyncClient(addresses(cluster), request_timeout_ms=500, attempt_timeout_ms=HOUR_MS)
     async with asyncio.timeout(20 * UNIT_S), client:
@@ -85,6 +88,7 @@ async def test_a_read_that_no_node_answers_ends_as_a_timeout(cluster: FakeCluste
 
 
 @pytest.mark.sample(2)
+@pytest.mark.fake_nodes
 async def test_a_write_is_in_flight_at_one_node_only_and_ends_as_unknown(cluster: FakeCluster) -> None:
     client = AsyncClient(addresses(cluster), request_timeout_ms=1000, attempt_timeout_ms=HOUR_MS)
     async with asyncio.timeout(20 * UNIT_S), client:
@@ -98,6 +102,7 @@ async def test_a_write_is_in_flight_at_one_node_only_and_ends_as_unknown(cluster
 
 @pytest.mark.sample(2)
 @pytest.mark.parametrize("known", [False, True], ids=["of a new client", "of one that has sent before"])
+@pytest.mark.fake_nodes
 async def test_a_delivery_ends_in_its_time_whatever_is_waited_for(cluster: FakeCluster, known: bool) -> None:
     client = AsyncClient(addresses(cluster), request_timeout_ms=HOUR_MS, attempt_timeout_ms=HOUR_MS)
     async with asyncio.timeout(20 * UNIT_S), client, client.producer(delivery_timeout_ms=500) as producer:
@@ -110,6 +115,7 @@ async def test_a_delivery_ends_in_its_time_whatever_is_waited_for(cluster: FakeC
     assert failed.value.outcome_unknown == known
 
 
+@pytest.mark.fake_nodes
 async def test_a_sleeping_node_is_asked_last_and_comes_back(cluster: FakeCluster) -> None:
     client = AsyncClient(addresses(cluster), request_timeout_ms=HOUR_MS, attempt_timeout_ms=HOUR_MS)
     async with asyncio.timeout(20 * UNIT_S), client:
@@ -129,6 +135,7 @@ async def test_a_sleeping_node_is_asked_last_and_comes_back(cluster: FakeCluster
 
 
 @pytest.mark.sample(2)
+@pytest.mark.fake_nodes
 async def test_a_reader_of_the_leader_asks_the_next_one(cluster: FakeCluster) -> None:
     """The others named a leader that was asleep, and have elected another one since."""
     async with AsyncClient(addresses(cluster), attempt_timeout_ms=500) as client:
@@ -145,6 +152,7 @@ async def test_a_reader_of_the_leader_asks_the_next_one(cluster: FakeCluster) ->
 
 
 @pytest.mark.long
+@pytest.mark.fake_nodes
 async def test_partitions_that_are_read_alone_take_turns_at_the_nodes(cluster: FakeCluster) -> None:
     """Thousands of requests that begin at once are all late, and would be asked for again, at each node."""
     cluster.create("many", partitions=200)
@@ -172,6 +180,7 @@ async def test_partitions_that_are_read_alone_take_turns_at_the_nodes(cluster: F
 
 
 @pytest.mark.long
+@pytest.mark.fake_nodes
 async def test_a_grpc_stream_leaves_a_node_that_answers_only_pings(near: FakeCluster) -> None:
     def streaming() -> list[Any]:
         return [node for node in near.nodes.values() if "FetchStream" in node.arrived]

@@ -29,8 +29,7 @@ from quorumlog.client.base import errors
 from quorumlog.client.base.kafka_names import INSTEAD, MissingMethod
 from quorumlog.client.connection.topics import most_similar
 from quorumlog.embedded import AsyncEmbeddedLog, EmbeddedLog
-from tests.support.client.clusters import addresses
-from tests.support.fake_node import FakeCluster
+from tests.support.client.clusters import RealCluster, addresses
 from tests.support.flavours import Connect
 
 PUBLIC = [
@@ -50,7 +49,7 @@ def files_of(error: BaseException) -> list[str]:
     return [frame.filename for frame in traceback.extract_tb(error.__traceback__)]
 
 
-async def test_the_cause_is_an_attribute_and_not_printed(both: tuple[Connect, FakeCluster]) -> None:
+async def test_the_cause_is_an_attribute_and_not_printed(both: tuple[Connect, RealCluster]) -> None:
     connect, cluster = both
     async with connect(addresses(cluster)) as client:
         with pytest.raises(UnknownTopic) as unknown:
@@ -61,7 +60,7 @@ async def test_the_cause_is_an_attribute_and_not_printed(both: tuple[Connect, Fa
     assert unknown.value.__notes__ == ["create it: client.create_topic('two')"]
 
 
-def test_what_the_caller_was_handling_is_printed(distant: FakeCluster) -> None:
+def test_what_the_caller_was_handling_is_printed(distant: RealCluster) -> None:
     with Client(addresses(distant)) as client:
         try:
             raise KeyError("espresso")
@@ -75,14 +74,14 @@ def test_what_the_caller_was_handling_is_printed(distant: FakeCluster) -> None:
         assert unknown.value.__context__ is None
 
 
-def test_an_error_can_be_pickled_whatever_its_cause_is(distant: FakeCluster) -> None:
+def test_an_error_can_be_pickled_whatever_its_cause_is(distant: RealCluster) -> None:
     with Client(addresses(distant)) as client, pytest.raises(UnknownTopic) as unknown:
         client.describe_topic("two")
     copy = pickle.loads(pickle.dumps(unknown.value))
     assert (str(copy), copy.hint, copy.cause) == (str(unknown.value), unknown.value.hint, None)
 
 
-async def test_a_serializers_own_lines_are_shown_and_ours_are_not(both: tuple[Connect, FakeCluster]) -> None:
+async def test_a_serializers_own_lines_are_shown_and_ours_are_not(both: tuple[Connect, RealCluster]) -> None:
     connect, cluster = both
     async with connect(addresses(cluster)) as client:
         producer = client.producer(value_serializer=JsonSerializer())
@@ -149,7 +148,7 @@ def test_methods_of_kafkas_clients_say_what_does_it_here(flavour: Any) -> None:
         client.producer().sned  # noqa: B018
 
 
-async def test_arguments_that_do_not_exist(both: tuple[Connect, FakeCluster]) -> None:
+async def test_arguments_that_do_not_exist(both: tuple[Connect, RealCluster]) -> None:
     connect, cluster = both
     async with connect(addresses(cluster)) as client:
         with pytest.raises(UnknownOption, match=r"replication_factor: .* replicated to every node"):
@@ -180,7 +179,7 @@ async def test_arguments_that_do_not_exist(both: tuple[Connect, FakeCluster]) ->
     ],
 )
 async def test_arguments_of_the_wrong_type(
-    both: tuple[Connect, FakeCluster], method: str, arguments: tuple[Any, ...], expected: str
+    both: tuple[Connect, RealCluster], method: str, arguments: tuple[Any, ...], expected: str
 ) -> None:
     connect, cluster = both
     async with connect(addresses(cluster)) as client:
@@ -200,9 +199,9 @@ def test_servers_of_the_wrong_type(flavour: Any, servers: Any) -> None:
         flavour(tls=True)
 
 
-async def test_the_nearest_topic_is_one_that_the_cluster_shows(both: tuple[Connect, FakeCluster]) -> None:
+async def test_the_nearest_topic_is_one_that_the_cluster_shows(both: tuple[Connect, RealCluster]) -> None:
     connect, cluster = both
-    cluster.create("orders")
+    await cluster.create("orders")
     async with connect(addresses(cluster)) as client:
         for call in (client.describe_topic, client.delete_topic, client.end_offsets):
             with pytest.raises(UnknownTopic, match="topic oders does not exist; did you mean orders\\?"):

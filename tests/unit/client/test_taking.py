@@ -18,7 +18,7 @@ from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.client.consumer.handover import Handover
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.checksum import crc32c
-from tests.support.client.clusters import addresses, fill
+from tests.support.client.clusters import RealCluster, addresses, fill
 from tests.support.fake_node import FakeCluster, Stored
 from tests.support.seeds import seed_for
 
@@ -64,7 +64,7 @@ def a_batch(consumer: Consumer) -> list[int]:
 
 @pytest.mark.parametrize("take", [one_by_one, some, one, a_batch])
 def test_a_signal_loses_and_repeats_no_record(
-    distant: FakeCluster, interrupting: None, take: Callable[[Consumer], list[int]]
+    distant: RealCluster, interrupting: None, take: Callable[[Consumer], list[int]]
 ) -> None:
     """The handler raises anywhere before the call returns; the position counts only returned records."""
     seed = seed_for("signals while taking records")
@@ -100,7 +100,7 @@ def read_interrupted(client: Client, take: Callable[[Consumer], list[int]], rng:
     return interrupted
 
 
-async def test_a_call_that_is_cancelled_in_any_turn_of_the_loop_loses_nothing(cluster: FakeCluster) -> None:
+async def test_a_call_that_is_cancelled_in_any_turn_of_the_loop_loses_nothing(cluster: RealCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await fill(client, 200)
         for take in ("getone", "getmany", "getbatch"):
@@ -188,6 +188,7 @@ def read_all(consumer: Consumer, take: Callable[[Consumer], list[int]]) -> tuple
 
 
 @pytest.mark.parametrize("take", [one_by_one, some, one, a_batch])
+@pytest.mark.fake_nodes
 def test_a_batch_that_cannot_be_unpacked_raises_once_and_is_skipped(
     bad: tuple[FakeCluster, bytes], take: Callable[[Consumer], list[int]]
 ) -> None:
@@ -204,6 +205,7 @@ def test_a_batch_that_cannot_be_unpacked_raises_once_and_is_skipped(
         consumer.close()
 
 
+@pytest.mark.fake_nodes
 def test_reading_backwards_goes_past_it_too(bad: tuple[FakeCluster, bytes]) -> None:
     cluster, _ = bad
     with Client(addresses(cluster)) as client:
@@ -212,6 +214,7 @@ def test_reading_backwards_goes_past_it_too(bad: tuple[FakeCluster, bytes]) -> N
     assert [error.offset for error, _, _ in raised] == [5]
 
 
+@pytest.mark.fake_nodes
 def test_the_last_batch_cannot_be_unpacked(distant: FakeCluster) -> None:
     """Nothing comes behind it: the consumer ends, and does not wait for ever."""
     spoil(distant)
@@ -223,7 +226,7 @@ def test_the_last_batch_cannot_be_unpacked(distant: FakeCluster) -> None:
         assert consumer.position("one", 0) == 3
 
 
-def test_batches_come_behind_records_that_were_taken_ahead(distant: FakeCluster) -> None:
+def test_batches_come_behind_records_that_were_taken_ahead(distant: RealCluster) -> None:
     """Iterating takes many records at once; the ones that it has not returned come in the next batch."""
     with Client(addresses(distant)) as client:
         with client.producer() as producer:
@@ -246,7 +249,7 @@ def patient(monkeypatch):
 
 
 @pytest.mark.usefixtures("patient")
-async def test_the_first_getmany_waits_for_a_first_answer(cluster: FakeCluster) -> None:
+async def test_the_first_getmany_waits_for_a_first_answer(cluster: RealCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         await fill(client, 5)
         async with client.consumer("one") as consumer:
@@ -254,7 +257,7 @@ async def test_the_first_getmany_waits_for_a_first_answer(cluster: FakeCluster) 
 
 
 @pytest.mark.usefixtures("patient")
-def test_the_first_getmany_waits_for_a_first_answer_without_asyncio(distant: FakeCluster) -> None:
+def test_the_first_getmany_waits_for_a_first_answer_without_asyncio(distant: RealCluster) -> None:
     with Client(addresses(distant)) as client:
         with client.producer() as producer:
             producer.send_many("one", [b"0", b"1"])

@@ -95,7 +95,8 @@ async def test_a_busy_producer_refreshes_in_the_background(both, monkeypatch):
     monkeypatch.setattr(topics, "REFRESH_S", 0.05)
     async with connect(addresses(cluster)) as client, client.producer() as producer:
         await producer.send("one", b"v", KEY)
-        cluster.create("one", partitions=6)
+        async with connect(addresses(cluster)) as admin:
+            await admin.add_partitions("one", 6, force=True)
         async with asyncio.timeout(10 * UNIT_S):
             while (await producer.send("one", b"v", KEY)).partition != 5:
                 pass

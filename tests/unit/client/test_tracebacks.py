@@ -15,7 +15,8 @@ from pathlib import Path
 import pytest
 
 from quorumlog.client import Client
-from tests.support.client.clusters import addresses
+from quorumlog.client.base.loop_thread import LoopThread
+from tests.support.client.clusters import RealCluster, addresses
 from tests.support.fake_node import FakeCluster
 from tests.support.snapshots import check_snapshot
 from tests.support.waiting import UNIT_S
@@ -70,8 +71,8 @@ HEAD = "import asyncio, os, quorumlog\nfrom quorumlog.client import *\nSERVERS =
 
 
 @pytest.mark.long
-def test_the_traceback_of_a_mistake_is_short(distant: FakeCluster, tmp_path: Path) -> None:
-    distant.create("orders")
+def test_the_traceback_of_a_mistake_is_short(distant: RealCluster, tmp_path: Path) -> None:
+    LoopThread.shared().run(distant.node.create("orders"))
     with Client(addresses(distant)) as client, client.producer() as producer:
         producer.send("orders", b"espresso")
     programs = MISTAKES.strip().split("\n---\n")

@@ -339,6 +339,7 @@ class EveryThird(Sampler):
         return "every third"
 
 
+@pytest.mark.fake_nodes
 async def test_each_awaited_write_is_sampled_once_and_only_a_sampled_one_is_batched(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

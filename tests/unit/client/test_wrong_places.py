@@ -20,8 +20,7 @@ from quorumlog.client import AsyncClient, Client
 from quorumlog.client.base import errors
 from quorumlog.node.observe.host import open_descriptors
 from quorumlog.storage.disk import descriptor_reserve
-from tests.support.client.clusters import addresses
-from tests.support.fake_node import FakeCluster
+from tests.support.client.clusters import RealCluster, addresses
 from tests.support.waiting import UNIT_S, eventually
 
 Use: TypeAlias = Callable[[], Awaitable[Any]]
@@ -44,7 +43,7 @@ async def on_a_second_loop(use: Use) -> Any:
     return None
 
 
-async def test_a_client_says_that_it_is_in_use_on_another_loop(cluster: FakeCluster) -> None:
+async def test_a_client_says_that_it_is_in_use_on_another_loop(cluster: RealCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client, client.producer() as producer:
         await producer.send("one", b"value")
         consumer = client.consumer("one")
@@ -64,7 +63,7 @@ async def test_a_client_says_that_it_is_in_use_on_another_loop(cluster: FakeClus
 
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning")  # asyncio cannot close a socket without its loop
-async def test_a_client_whose_loop_has_ended_can_be_closed_on_another(distant: FakeCluster) -> None:
+async def test_a_client_whose_loop_has_ended_can_be_closed_on_another(distant: RealCluster) -> None:
     made: list[AsyncClient] = []
 
     async def use() -> None:
@@ -80,7 +79,7 @@ async def test_a_client_whose_loop_has_ended_can_be_closed_on_another(distant: F
 
 
 @pytest.mark.long
-def test_under_gevent_only_a_client_with_the_fast_wire_works(distant: FakeCluster, tmp_path) -> None:
+def test_under_gevent_only_a_client_with_the_fast_wire_works(distant: RealCluster, tmp_path) -> None:
     program = """
 from gevent import monkey; monkey.patch_all()
 import asyncio, sys, threading, pytest, quorumlog
@@ -103,7 +102,7 @@ for refused in (
 @pytest.mark.parametrize(
     "before", ["", "quorumlog.Client(servers).list_topics()"], ids=["first", "after a call"]
 )
-def test_eventlet_is_refused(distant: FakeCluster, tmp_path, before: str) -> None:
+def test_eventlet_is_refused(distant: RealCluster, tmp_path, before: str) -> None:
     program = f"""
 import sys, quorumlog
 servers, path = sys.argv[1:]
@@ -121,14 +120,14 @@ for refused in (
     subprocess.run(command, check=True, timeout=30 * UNIT_S)
 
 
-def test_real_threads_that_a_debugger_has_wrapped_are_accepted(distant: FakeCluster, monkeypatch) -> None:
+def test_real_threads_that_a_debugger_has_wrapped_are_accepted(distant: RealCluster, monkeypatch) -> None:
     start = _thread.start_new_thread
     monkeypatch.setattr(_thread, "start_new_thread", partial(start))
     with Client(addresses(distant)) as client:
         assert client.list_topics()
 
 
-def test_after_the_interpreter_began_to_end_it_says_so(distant: FakeCluster) -> None:
+def test_after_the_interpreter_began_to_end_it_says_so(distant: RealCluster) -> None:
     program = """
 import os, sys
 from quorumlog.client import Client, QuorumlogError
@@ -150,7 +149,7 @@ late = Late()
 @pytest.mark.sample(2)
 @pytest.mark.parametrize("is_closed", [True, False])
 def test_programs_that_run_one_loop_after_the_other_print_nothing(
-    distant: FakeCluster, is_closed: bool
+    distant: RealCluster, is_closed: bool
 ) -> None:
     program = """
 import asyncio, sys
@@ -191,7 +190,7 @@ def test_a_closed_embedded_log_leaves_no_descriptors(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_dropped_client_leaves_no_descriptors(distant: FakeCluster) -> None:
+def test_a_dropped_client_leaves_no_descriptors(distant: RealCluster) -> None:
     def use() -> None:
         Client(addresses(distant)).list_topics()
 

@@ -16,15 +16,15 @@ from quorumlog.command.shell.connection import profile_of
 from quorumlog.command.shell.parser import Options
 from quorumlog.command.shell.profile_file import load_profiles, save_profiles
 from quorumlog.command.shell.profiles import Profiles
+from tests.support.client.clusters import RealCluster
 from tests.support.command.running import COMMAND, run, start, usage_error
-from tests.support.fake_node import FakeCluster
 from tests.support.waiting import UNIT_S
 
 HUGE = 10**23
 
 
 @pytest.mark.long
-async def test_a_line_with_a_time_out_of_range_is_skipped(cluster: FakeCluster) -> None:
+async def test_a_line_with_a_time_out_of_range_is_skipped(cluster: RealCluster) -> None:
     lines = f"{HUGE} a\n17 b\n".encode()
     produced = await run(cluster, "produce", "one", "-f", "%T %v", stdin=lines)
     assert produced.code == 1
@@ -38,7 +38,7 @@ def test_a_number_with_thousands_of_digits_is_refused() -> None:
     assert InputFormat("%T %v").parse(b"0017 v").timestamp_ms == 17
 
 
-async def test_the_library_refuses_a_time_that_no_batch_can_hold(cluster: FakeCluster) -> None:
+async def test_the_library_refuses_a_time_that_no_batch_can_hold(cluster: RealCluster) -> None:
     servers = ",".join(node.address for node in cluster.nodes.values())
     async with AsyncClient(servers) as client, client.producer() as producer:
         for stamp in (HUGE, -HUGE, 1 << 62):
@@ -53,7 +53,7 @@ async def test_the_library_refuses_a_time_that_no_batch_can_hold(cluster: FakeCl
 
 
 @pytest.mark.long
-async def test_produce_ends_when_the_reader_of_its_acknowledgements_does(cluster: FakeCluster) -> None:
+async def test_produce_ends_when_the_reader_of_its_acknowledgements_does(cluster: RealCluster) -> None:
     process = await start(cluster, "produce", "one", "-k", "x", "-o", "wide")
     assert process.stdin is not None
     assert process.stdout is not None

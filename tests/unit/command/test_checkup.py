@@ -192,7 +192,6 @@ LEARNER = replace(NODES[0], members=(*NODES[0].members[:2], Member("n3", "n3:965
             "90.0 s behind",
             "NTP",
         ),
-        (with_probe(probe(NODES[1], clock=None)), "clock", "n2", "unknown", "version is too old", ""),
         (with_n2(fsync_p99_us=250_000), "fsync", "n2", "warning", "250 ms", "disk"),
         (
             with_n2(fsync_p99_us=2_500_000, fsync_p50_us=1_000_000),
@@ -214,7 +213,6 @@ LEARNER = replace(NODES[0], members=(*NODES[0].members[:2], Member("n3", "n3:965
             "not notice a rollback of its data directory: nfs",
             "xfs",
         ),
-        (with_n2(clock_ms=0), "disk", "n2", "unknown", "version is too old", ""),
         (with_n2(requests_waiting=3), "memory", "n2", "warning", "3 callers waiting", "quota"),
         (with_n2(queue_delay_us=400_000), "load", "n2", "warning", "400 ms; 7 requests shed", "CPU"),
         (with_n2(shortages=("too little CPU",)), "resources", "n2", "warning", "too little CPU", "raise"),

@@ -10,8 +10,8 @@ import yaml
 
 from quorumlog.command.generate.alerts import rule_file
 from quorumlog.command.main import main
+from tests.support.client.clusters import RealCluster
 from tests.support.command.running import run, usage_error
-from tests.support.fake_node import FakeCluster
 from tests.support.node.fixtures import StartNode, start_node
 
 __all__ = ["start_node"]
@@ -57,7 +57,7 @@ async def test_prometheus_scrapes_the_nodes_that_serve_metrics(start_node: Start
 
 
 @pytest.mark.sample(2)
-async def test_a_cluster_without_http_has_nothing_to_scrape(cluster: FakeCluster) -> None:
+async def test_a_cluster_without_http_has_nothing_to_scrape(cluster: RealCluster) -> None:
     done = await run(cluster, "generate", "prometheus")
     assert (done.code, done.out) == (1, "")
     assert "set http.listen" in done.err

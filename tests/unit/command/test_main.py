@@ -15,13 +15,14 @@ import yaml
 
 from quorumlog.local.addresses import free_ports
 from quorumlog.proto.entry_pb2 import Member
+from tests.support.client.clusters import RealCluster
 from tests.support.command.running import read_terminal, run, start, usage_error
 from tests.support.fake_node import FakeCluster, Refused
-from tests.support.waiting import UNIT_S
+from tests.support.waiting import UNIT_S, until
 
 
 @pytest.mark.sample(2)
-async def test_topics(cluster: FakeCluster) -> None:
+async def test_topics(cluster: RealCluster) -> None:
     assert (
         await run(cluster, "topic", "create", "new", "-p", "2")
     ).out == "created topic new (partitions=2)\n"
@@ -45,7 +46,7 @@ async def test_topics(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.sample(2)
-async def test_consume_prints_the_lines_that_produce_sent(cluster: FakeCluster) -> None:
+async def test_consume_prints_the_lines_that_produce_sent(cluster: RealCluster) -> None:
     lines = b"first\n\n\xff\xfe\nlast"
     produced = await run(cluster, "produce", "one", stdin=lines)
     assert (produced.code, produced.out) == (0, "")
@@ -56,7 +57,7 @@ async def test_consume_prints_the_lines_that_produce_sent(cluster: FakeCluster) 
 
 
 @pytest.mark.long
-async def test_keys_headers_and_acknowledgements(cluster: FakeCluster) -> None:
+async def test_keys_headers_and_acknowledgements(cluster: RealCluster) -> None:
     produced = await run(
         cluster, "produce", "one", "-K", "=", "-H", "h:v", "-Z", "-o", "json", stdin=b"k=v\nplain\nk="
     )
@@ -71,7 +72,7 @@ async def test_keys_headers_and_acknowledgements(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.long
-async def test_bytes_that_are_not_text_are_base64_in_json(cluster: FakeCluster) -> None:
+async def test_bytes_that_are_not_text_are_base64_in_json(cluster: RealCluster) -> None:
     await run(cluster, "produce", "one", "-k", "k", "--raw", stdin=b"\xff\xfe\n")
     (record,) = (await run(cluster, "consume", "one", "-e", "-J")).json
     assert record["value_base64"] == "//4="
@@ -79,7 +80,7 @@ async def test_bytes_that_are_not_text_are_base64_in_json(cluster: FakeCluster) 
 
 
 @pytest.mark.long
-async def test_where_to_start_and_when_to_stop(cluster: FakeCluster) -> None:
+async def test_where_to_start_and_when_to_stop(cluster: RealCluster) -> None:
     await run(cluster, "produce", "one", stdin=b"".join(b"%d\n" % number for number in range(10)))
     for arguments, expected in [
         (("-o", "7", "-e"), ["7", "8", "9"]),
@@ -101,7 +102,7 @@ async def test_where_to_start_and_when_to_stop(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.sample(2)
-async def test_a_line_that_is_too_long_is_reported_and_skipped(cluster: FakeCluster) -> None:
+async def test_a_line_that_is_too_long_is_reported_and_skipped(cluster: RealCluster) -> None:
     produced = await run(cluster, "produce", "one", stdin=b"a\n" + b"x" * (1 << 21) + b"\nb\n")
     assert produced.code == 1
     assert "line 2: skipped: the line has 2097152 bytes; a record may have at most 1048576\n" in produced.err
@@ -109,7 +110,7 @@ async def test_a_line_that_is_too_long_is_reported_and_skipped(cluster: FakeClus
 
 
 @pytest.mark.long
-async def test_following_prints_at_once_and_ctrl_c_ends_it(cluster: FakeCluster) -> None:
+async def test_following_prints_at_once_and_ctrl_c_ends_it(cluster: RealCluster) -> None:
     consuming = await start(cluster, "consume", "one")
     producing = await start(cluster, "produce", "one")
     assert producing.stdin is not None
@@ -129,7 +130,7 @@ async def test_following_prints_at_once_and_ctrl_c_ends_it(cluster: FakeCluster)
 @pytest.mark.sample(4)
 @pytest.mark.parametrize("options", [(), ("--key", "k")], ids=["values", "records"])
 async def test_ctrl_c_counts_everything_that_was_acknowledged(
-    cluster: FakeCluster, options: tuple[str, ...], tmp_path: Path
+    cluster: RealCluster, options: tuple[str, ...], tmp_path: Path
 ) -> None:
     file = tmp_path / "lines"
     file.write_bytes(b"a line of some length\n" * 3_000_000)
@@ -147,7 +148,7 @@ async def test_ctrl_c_counts_everything_that_was_acknowledged(
 
 
 @pytest.mark.long
-async def test_records_are_printed_as_a_template_says(cluster: FakeCluster) -> None:
+async def test_records_are_printed_as_a_template_says(cluster: RealCluster) -> None:
     await run(cluster, "produce", "one", "-f", r"%k=%v|%T|%h\n", stdin=b"k=v|17|a=1,b=2\n=|18|\n")
     printed = await run(cluster, "consume", "one", "-e", "-f", r"%t/%p@%o %k=%v %K %V %T %h%h{<%k>}\n")
     assert printed.out == "one/0@0 k=v 1 1 17 a=1,b=2<a><b>\none/0@1 = 0 0 18 \n"
@@ -158,7 +159,7 @@ async def test_records_are_printed_as_a_template_says(cluster: FakeCluster) -> N
 
 
 @pytest.mark.sample(2)
-async def test_an_unknown_letter_is_reported_with_the_valid_ones(cluster: FakeCluster) -> None:
+async def test_an_unknown_letter_is_reported_with_the_valid_ones(cluster: RealCluster) -> None:
     done = await run(cluster, "consume", "one", "-f", "%t %x")
     assert done.err.startswith(
         "error: --format: unknown placeholder %x; valid placeholders: %t topic, %p partition, %o offset, "
@@ -166,7 +167,7 @@ async def test_an_unknown_letter_is_reported_with_the_valid_ones(cluster: FakeCl
 
 
 @pytest.mark.long
-async def test_tail_prints_the_last_ten_and_follows(cluster: FakeCluster) -> None:
+async def test_tail_prints_the_last_ten_and_follows(cluster: RealCluster) -> None:
     await run(cluster, "produce", "one", stdin=b"".join(b"%d\n" % number for number in range(20)))
     assert (await run(cluster, "tail", "one", "-e")).out.split() == [str(number) for number in range(10, 20)]
     assert (await run(cluster, "tail", "one", "-e", "-n", "2")).out.split() == ["18", "19"]
@@ -183,7 +184,7 @@ async def test_tail_prints_the_last_ten_and_follows(cluster: FakeCluster) -> Non
 
 
 @pytest.mark.long
-async def test_a_topic_that_does_not_exist_is_reported_with_advice(cluster: FakeCluster) -> None:
+async def test_a_topic_that_does_not_exist_is_reported_with_advice(cluster: RealCluster) -> None:
     for command in ("consume", "tail", "produce"):
         done = await run(cluster, command, "nope")
         assert (done.code, done.out) == (1, "")
@@ -192,7 +193,7 @@ async def test_a_topic_that_does_not_exist_is_reported_with_advice(cluster: Fake
 
 
 @pytest.mark.sample(2)
-async def test_lines_that_do_not_match_are_reported_and_the_others_sent(cluster: FakeCluster) -> None:
+async def test_lines_that_do_not_match_are_reported_and_the_others_sent(cluster: RealCluster) -> None:
     lines = b"0 k a\nnonsense\n x b\n9 k c\n2 k d"
     produced = await run(cluster, "produce", "t", "-f", "%p %k %v", stdin=lines)
     assert produced.code == 1
@@ -206,6 +207,7 @@ async def test_lines_that_do_not_match_are_reported_and_the_others_sent(cluster:
 
 
 @pytest.mark.sample(2)
+@pytest.mark.fake_nodes
 async def test_undelivered_records_are_reported(cluster: FakeCluster) -> None:
     process = await start(cluster, "produce", "one", "--delivery-timeout", "1", "-q", "-k", "key")
     assert process.stdin is not None
@@ -220,6 +222,7 @@ async def test_undelivered_records_are_reported(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.sample(2)
+@pytest.mark.fake_nodes
 async def test_after_a_failure_the_rest_of_the_input_is_not_sent(cluster: FakeCluster) -> None:
     process = await start(cluster, "produce", "one", "--delivery-timeout", "1")
     assert process.stdin is not None
@@ -236,7 +239,7 @@ async def test_after_a_failure_the_rest_of_the_input_is_not_sent(cluster: FakeCl
 
 
 @pytest.mark.long
-async def test_acknowledgements_in_every_form(cluster: FakeCluster) -> None:
+async def test_acknowledgements_in_every_form(cluster: RealCluster) -> None:
     as_yaml = await run(cluster, "produce", "one", "-o", "yaml", stdin=b"a\nb\n")
     assert [ack["offset"] for ack in yaml.safe_load_all(as_yaml.out)] == [0, 1]
     wide = await run(cluster, "produce", "one", "-o", "wide", stdin=b"c\n")
@@ -244,7 +247,7 @@ async def test_acknowledgements_in_every_form(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.long
-async def test_quiet_prints_only_problems(cluster: FakeCluster) -> None:
+async def test_quiet_prints_only_problems(cluster: RealCluster) -> None:
     good = await run(cluster, "-q", "produce", "one", stdin=b"a\n")
     assert (good.code, good.err) == (0, "")
     bad = await run(cluster, "produce", "one", "-q", "-f", "%k=%v", stdin=b"a\nk=b\n")
@@ -257,7 +260,7 @@ async def test_quiet_prints_only_problems(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.sample(2)
-async def test_verbose_logs_to_stderr(cluster: FakeCluster) -> None:
+async def test_verbose_logs_to_stderr(cluster: RealCluster) -> None:
     done = await run(cluster, "topic", "ls", "-v", "-o", "json")
     assert len(done.json) == 1
     assert "quorumlog.client: " in done.err
@@ -265,7 +268,7 @@ async def test_verbose_logs_to_stderr(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.long
-async def test_wide_has_more_columns(cluster: FakeCluster) -> None:
+async def test_wide_has_more_columns(cluster: RealCluster) -> None:
     await run(cluster, "produce", "one", stdin=b"a\nb\n")
     listed = (await run(cluster, "topic", "ls", "-o", "wide")).out.splitlines()
     assert listed[0].endswith("TOPIC ID  OFFSETS")
@@ -278,7 +281,7 @@ async def test_wide_has_more_columns(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.sample(2)
-async def test_deleting_several_topics_prints_a_stream_of_documents(cluster: FakeCluster) -> None:
+async def test_deleting_several_topics_prints_a_stream_of_documents(cluster: RealCluster) -> None:
     deleted = await run(cluster, "topic", "delete", "one", "t", "--force", "-o", "yaml")
     assert list(yaml.safe_load_all(deleted.out)) == [{"deleted": "one"}, {"deleted": "t"}]
 
@@ -311,7 +314,7 @@ def test_a_usage_error_suggests_a_valid_call(
 
 
 @pytest.mark.long
-async def test_a_closed_pipe_is_not_a_failure(cluster: FakeCluster) -> None:
+async def test_a_closed_pipe_is_not_a_failure(cluster: RealCluster) -> None:
     await run(cluster, "produce", "one", stdin=b"line\n" * 100_000)
     process = await start(cluster, "consume", "one", "-e")
     assert process.stdout is not None
@@ -323,7 +326,7 @@ async def test_a_closed_pipe_is_not_a_failure(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.long
-async def test_the_state_of_the_cluster(cluster: FakeCluster) -> None:
+async def test_the_state_of_the_cluster(cluster: RealCluster) -> None:
     table = (await run(cluster, "cluster", "status")).out
     assert [line.split()[:2] for line in table.splitlines()[1:4]] == [
         ["n1", "leader"],
@@ -339,6 +342,7 @@ async def test_the_state_of_the_cluster(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.fake_nodes
 async def test_the_state_of_a_cluster_without_a_leader_is_a_failure(cluster: FakeCluster) -> None:
     await cluster.nodes["n3"].stop()
     cluster.leader = None
@@ -351,7 +355,7 @@ async def test_the_state_of_a_cluster_without_a_leader_is_a_failure(cluster: Fak
 
 
 @pytest.mark.long
-async def test_members_and_leadership(cluster: FakeCluster) -> None:
+async def test_members_and_leadership(cluster: RealCluster) -> None:
     table = (await run(cluster, "cluster", "members")).out.splitlines()
     assert table[0].split() == ["NODE", "KIND", "PEER", "ADDRESS", "STATE", "LAG"]
     assert table[1].split() == ["n1", "voter", "n1:9651", "leader"]
@@ -372,6 +376,7 @@ async def test_members_and_leadership(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.fake_nodes
 async def test_whether_a_node_can_be_stopped_is_the_exit_code(cluster: FakeCluster) -> None:
     safe = await run(cluster, "cluster", "check-stop", "n1")
     assert (safe.code, safe.out) == (0, "n1: safe to stop: 2 of 3 keep up\n")
@@ -383,6 +388,7 @@ async def test_whether_a_node_can_be_stopped_is_the_exit_code(cluster: FakeClust
 
 
 @pytest.mark.long
+@pytest.mark.fake_nodes
 async def test_adding_shows_the_progress_of_the_learner(cluster: FakeCluster) -> None:
     cluster.members["n4"] = Member(node_id="n4", peer_address="n4:9651", learner=True)
     unknown = Refused("OUTCOME_UNKNOWN", grpc.StatusCode.DEADLINE_EXCEEDED)
@@ -399,6 +405,7 @@ async def test_adding_shows_the_progress_of_the_learner(cluster: FakeCluster) ->
 
 
 @pytest.mark.long
+@pytest.mark.fake_nodes
 async def test_reads_can_be_linearizable(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", stdin=b"line\n")
     for node in cluster.nodes.values():
@@ -484,7 +491,7 @@ async def test_health_loads_neither_asyncio_nor_the_client() -> None:
 
 
 @pytest.mark.long
-async def test_the_input_may_be_a_file(cluster: FakeCluster, tmp_path: Path) -> None:
+async def test_the_input_may_be_a_file(cluster: RealCluster, tmp_path: Path) -> None:
     file = tmp_path / "lines"
     file.write_bytes(b"a\nb\n")
     assert (await run(cluster, "produce", "one", "-i", str(file))).code == 0
@@ -496,7 +503,7 @@ async def test_the_input_may_be_a_file(cluster: FakeCluster, tmp_path: Path) -> 
 
 
 @pytest.mark.sample(2)
-async def test_a_pause_of_a_non_blocking_input_is_not_its_end(cluster: FakeCluster) -> None:
+async def test_a_pause_of_a_non_blocking_input_is_not_its_end(cluster: RealCluster) -> None:
     """`(echo 1; sleep 1; echo 2) | quorumlog produce`, if another process has set O_NONBLOCK."""
     reading, writing = os.pipe()
     os.set_blocking(reading, False)
@@ -505,8 +512,7 @@ async def test_a_pause_of_a_non_blocking_input_is_not_its_end(cluster: FakeClust
     for number in range(5):
         os.write(writing, b"%d\n" % number)
         async with asyncio.timeout(30 * UNIT_S):
-            while len(cluster.topics["one"][0].batches) <= number:  # stored before the next one is sent
-                await cluster.changed.wait()
+            await until(lambda number=number: cluster.partition("one", 0).next_offset > number)
     os.close(writing)
     async with asyncio.timeout(30 * UNIT_S):
         _, err = await process.communicate()
@@ -516,7 +522,7 @@ async def test_a_pause_of_a_non_blocking_input_is_not_its_end(cluster: FakeClust
 
 @pytest.mark.sample(4)
 @pytest.mark.parametrize("unbuffered", ["", "1"])
-async def test_a_non_blocking_pipe_gets_every_line(cluster: FakeCluster, unbuffered: str) -> None:
+async def test_a_non_blocking_pipe_gets_every_line(cluster: RealCluster, unbuffered: str) -> None:
     """A slow reader gets all data, even if a pipe cannot hold it at once."""
     lines = [b"%06d" % number + b"x" * 100 for number in range(20_000)]
     await run(cluster, "produce", "one", stdin=b"\n".join(lines) + b"\n")
@@ -538,7 +544,7 @@ async def test_a_non_blocking_pipe_gets_every_line(cluster: FakeCluster, unbuffe
 
 
 @pytest.mark.long
-async def test_a_consumer_without_records_ends_with_its_pipe(cluster: FakeCluster) -> None:
+async def test_a_consumer_without_records_ends_with_its_pipe(cluster: RealCluster) -> None:
     """`quorumlog consume t | head -1`, without a second record."""
     await run(cluster, "produce", "one", stdin=b"line\n")
     process = await start(cluster, "consume", "one")
@@ -562,7 +568,7 @@ async def test_a_consumer_without_records_ends_with_its_pipe(cluster: FakeCluste
     ids=["text", "template", "json"],
 )
 async def test_a_terminal_gets_no_control_bytes_from_records(
-    cluster: FakeCluster, arguments: tuple[str, ...], expected: bytes
+    cluster: RealCluster, arguments: tuple[str, ...], expected: bytes
 ) -> None:
     value = b"a\x1b]0;title\x07\tb\xc2\x9b2J" + (b"" if "-J" in arguments else b"\xff")
     await run(cluster, "produce", "one", stdin=value + b"\n")

@@ -24,8 +24,9 @@ from quorumlog.command.shell.connection import run as run_command
 from quorumlog.command.terminal.output import print_json, print_table
 from quorumlog.command.terminal.wording import hint_of, message_of
 from quorumlog.local.addresses import free_ports
+from tests.support.client.clusters import RealCluster
 from tests.support.command.running import COMMAND, read_terminal, run
-from tests.support.fake_node import PINGS, FakeCluster
+from tests.support.fake_node import PINGS
 
 
 @pytest.mark.slow
@@ -124,7 +125,7 @@ async def test_verify_reports_a_missing_directory(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-async def test_topics_created_before_a_failure_are_printed(cluster: FakeCluster) -> None:
+async def test_topics_created_before_a_failure_are_printed(cluster: RealCluster) -> None:
     done = await run(cluster, "topic", "create", "first", "one", "third")
     assert (done.code, done.out) == (1, "created topic first (partitions=1)\n")
     assert done.err.startswith("error: ")

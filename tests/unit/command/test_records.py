@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from quorumlog.command.produce.line_parser import JsonFormat
+from tests.support.client.clusters import RealCluster
 from tests.support.command.running import run, usage_error
-from tests.support.fake_node import FakeCluster
 
 
 @pytest.mark.long
-async def test_values_are_given_on_the_command_line(cluster: FakeCluster) -> None:
+async def test_values_are_given_on_the_command_line(cluster: RealCluster) -> None:
     one = await run(cluster, "produce", "one", "first value", "-k", "key", stdin=b"not read")
     assert (one.code, one.err) == (0, "1 record acknowledged: one/0 offset 0\n")
     more = await run(cluster, "produce", "one", "a", "b\nc", "--count", "1500", "-o", "wide")
@@ -24,7 +24,7 @@ async def test_values_are_given_on_the_command_line(cluster: FakeCluster) -> Non
 
 
 @pytest.mark.long
-async def test_a_delimiter_and_whole_files(cluster: FakeCluster, tmp_path: Path) -> None:
+async def test_a_delimiter_and_whole_files(cluster: RealCluster, tmp_path: Path) -> None:
     first, second = tmp_path / "first", tmp_path / "second"
     first.write_bytes(b"a\nb\n")
     second.write_bytes(b"c")
@@ -38,11 +38,11 @@ async def test_a_delimiter_and_whole_files(cluster: FakeCluster, tmp_path: Path)
 
 
 @pytest.mark.long
-async def test_produce_reads_the_json_that_consume_prints(cluster: FakeCluster) -> None:
+async def test_produce_reads_the_json_that_consume_prints(cluster: RealCluster) -> None:
     await run(cluster, "produce", "one", "-f", "%k=%v|%T|%h", stdin=b"k=v|17|a=1,a=\xff\n\xfe=\xfd|18|\n")
     await run(cluster, "produce", "one", "-Z", "-k", "gone", stdin=b"\n")
     out = (await run(cluster, "consume", "one", "-e", "-J")).out
-    cluster.create("copy", 1)
+    await cluster.create("copy", 1)
     copied = await run(cluster, "produce", "copy", "-J", stdin=out.encode())
     assert copied.code == 0, copied.err
     again = (await run(cluster, "consume", "copy", "-e", "-J")).json
@@ -79,7 +79,7 @@ def test_a_value_may_be_json() -> None:
 
 
 @pytest.mark.long
-async def test_only_matching_records_are_printed(cluster: FakeCluster) -> None:
+async def test_only_matching_records_are_printed(cluster: RealCluster) -> None:
     lines = b"a=1\nb=10\nab=2\nc=1\n"
     await run(cluster, "produce", "one", "-K", "=", stdin=lines + b"no key\n")
     for arguments, expected in [
@@ -96,9 +96,9 @@ async def test_only_matching_records_are_printed(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.long
-async def test_topics_by_a_regular_expression(cluster: FakeCluster) -> None:
+async def test_topics_by_a_regular_expression(cluster: RealCluster) -> None:
     for topic in ("logs.a", "logs.b", "xlogs.a"):
-        cluster.create(topic, 1)
+        await cluster.create(topic, 1)
         await run(cluster, "produce", topic, topic)
     done = await run(cluster, "consume", r"logs\..*", "--regex", "-e")
     assert sorted(done.out.split()) == ["logs.a", "logs.b"]
@@ -107,7 +107,7 @@ async def test_topics_by_a_regular_expression(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.long
-async def test_pretty_output_is_easy_to_read(cluster: FakeCluster) -> None:
+async def test_pretty_output_is_easy_to_read(cluster: RealCluster) -> None:
     await run(cluster, "produce", "one", '{"a": [1]}', "-k", "key", "-H", "h:v", "-T", "17")
     await run(cluster, "produce", "one", "{no json\nat all", "-T", "17")
     out = (await run(cluster, "consume", "one", "-e", "-f", "pretty")).out

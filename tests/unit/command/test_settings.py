@@ -9,13 +9,14 @@ import pytest
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
 from quorumlog.local.addresses import free_ports
+from tests.support.client.clusters import RealCluster
 from tests.support.command.running import run, start
 from tests.support.fake_node import PINGS, FakeCluster
 from tests.support.waiting import UNIT_S
 
 
 @pytest.mark.long
-async def test_settings_are_shown_and_those_of_the_cluster_can_change(cluster: FakeCluster) -> None:
+async def test_settings_are_shown_and_those_of_the_cluster_can_change(cluster: RealCluster) -> None:
     table = (await run(cluster, "cluster", "config", "get")).out.splitlines()
     assert table[0].split() == ["KEY", "VALUE", "FROM"]
     assert table[1].split() == ["log.sync", "always", "the", "cluster"]
@@ -25,7 +26,7 @@ async def test_settings_are_shown_and_those_of_the_cluster_can_change(cluster: F
 
 
 @pytest.mark.long
-async def test_refused_settings_are_reported_with_advice(cluster: FakeCluster) -> None:
+async def test_refused_settings_are_reported_with_advice(cluster: RealCluster) -> None:
     for key, value, code, message in [
         ("log.sync", "never", 1, "error: bad_request"),  # what the node says
         (
@@ -42,7 +43,7 @@ async def test_refused_settings_are_reported_with_advice(cluster: FakeCluster) -
 
 
 @pytest.mark.long
-async def test_topics_have_sizes_and_times(cluster: FakeCluster) -> None:
+async def test_topics_have_sizes_and_times(cluster: RealCluster) -> None:
     await run(cluster, "produce", "one", "x", "--count", "30")
     described = (await run(cluster, "topic", "describe", "one", "t")).out.splitlines()
     assert described[0].split()[-3:] == ["SIZE", "OLDEST", "NEWEST"]
@@ -55,6 +56,7 @@ async def test_topics_have_sizes_and_times(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.sample(2)
+@pytest.mark.fake_nodes
 async def test_health_waits_for_a_node_that_starts(cluster: FakeCluster) -> None:
     (port,) = free_ports(1)
     address = f"127.0.0.1:{port}"

@@ -63,6 +63,7 @@ def test_every_command_has_an_example(program: str) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.fake_nodes
 async def test_a_session(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", str(COLUMNS))
     monkeypatch.setenv("TZ", "UTC")

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from quorumlog.local.addresses import free_ports
+from tests.support.client.clusters import RealCluster
 from tests.support.command.running import COMMAND, run, start
 from tests.support.fake_node import FakeCluster
 from tests.support.waiting import UNIT_S
@@ -27,6 +28,7 @@ async def next_line(process: asyncio.subprocess.Process) -> dict[str, Any]:
 
 
 @pytest.mark.sample(2)
+@pytest.mark.fake_nodes
 async def test_without_a_terminal_it_prints_reports(cluster: FakeCluster) -> None:
     done = await run(cluster, *TOP, "-n", "2", "-i", "0.2")
     assert (done.code, done.err) == (0, "")
@@ -40,6 +42,7 @@ async def test_without_a_terminal_it_prints_reports(cluster: FakeCluster) -> Non
 
 
 @pytest.mark.sample(2)
+@pytest.mark.fake_nodes
 async def test_the_other_nodes_notice_a_lost_leader(cluster: FakeCluster) -> None:
     process = await start(cluster, *TOP, "-o", "json", "-i", "0.1")
     assert (await next_line(process))["leader_id"] == "n1"
@@ -62,6 +65,7 @@ async def test_the_other_nodes_notice_a_lost_leader(cluster: FakeCluster) -> Non
 
 
 @pytest.mark.long
+@pytest.mark.fake_nodes
 async def test_a_node_that_hangs_delays_nothing(cluster: FakeCluster) -> None:
     cluster.nodes["n2"].stalled = True
     (line,) = (await run(cluster, *TOP, "-n", "1", "-o", "json")).json
@@ -69,6 +73,7 @@ async def test_a_node_that_hangs_delays_nothing(cluster: FakeCluster) -> None:
     assert line["leader_id"] == "n1"
 
 
+@pytest.mark.fake_nodes
 async def test_one_node_is_enough_to_find_the_others(cluster: FakeCluster) -> None:
     address = cluster.nodes["n2"].address
     (line,) = (await run(None, *TOP, "-s", address, "-n", "1", "-o", "json")).json
@@ -85,12 +90,12 @@ async def test_a_cluster_that_does_not_answer_is_reported() -> None:
 
 @pytest.mark.sample(2)
 @pytest.mark.parametrize("arguments", [("-n", "0"), ("-i", "0"), ("-i", "soon")])
-async def test_a_wrong_call_exits_2(cluster: FakeCluster, arguments: tuple[str, ...]) -> None:
+async def test_a_wrong_call_exits_2(cluster: RealCluster, arguments: tuple[str, ...]) -> None:
     assert (await run(cluster, *TOP, *arguments)).code == 2
 
 
 @pytest.mark.sample(2)
-async def test_q_quits_a_terminal(cluster: FakeCluster) -> None:
+async def test_q_quits_a_terminal(cluster: RealCluster) -> None:
     ours, theirs = pty.openpty()
     servers = ",".join(node.address for node in cluster.nodes.values())
     process = await asyncio.create_subprocess_exec(

@@ -45,7 +45,7 @@ class World:
             Method.LIST_TOPICS: self.list,
             Method.DELETE_TOPIC: self.refuse,
             Method.FETCH: self.sleep,
-            Method.CONSUME: self.count,
+            Method.SUM_SEGMENTS: self.count,
             Method.PRODUCE_STREAM: self.talk,
         }
         services: Any = SimpleNamespace(runner=runner_of(handlers, ("n1", "in-process:1")))
@@ -67,8 +67,8 @@ class World:
 
     async def count(self, raw: bytes, call: StreamCall) -> None:
         await call.accept()
-        for number in range(service_pb2.ConsumeRequest.FromString(raw).offset):
-            await call.write(service_pb2.FetchResponse(high_watermark=number).SerializeToString())
+        for number in range(service_pb2.SumSegmentsRequest.FromString(raw).through_index):
+            await call.write(service_pb2.SegmentSum(bytes=number).SerializeToString())
             self.written.append(number)
 
     async def talk(self, raw: bytes, call: StreamCall) -> None:
@@ -123,13 +123,13 @@ async def test_a_caller_that_gives_up_ends_the_work(world: World) -> None:
 
 
 async def test_a_stream_waits_for_its_reader(world: World) -> None:
-    stream = world.link.open_consume(TARGET, service_pb2.ConsumeRequest(offset=10))
+    stream = world.link.open_consume(TARGET, service_pb2.SumSegmentsRequest(through_index=10))
     assert await stream.accepted()
     await settle()
     assert world.written == [0]  # and the second waits
-    assert [(await stream.read()).high_watermark for _ in range(3)] == [0, 1, 2]
+    assert [(await stream.read()).bytes for _ in range(3)] == [0, 1, 2]
     assert len(world.written) <= 5
-    assert [(await stream.read()).high_watermark for _ in range(7)] == list(range(3, 10))
+    assert [(await stream.read()).bytes for _ in range(7)] == list(range(3, 10))
     assert await stream.read() is None
 
 
@@ -180,10 +180,10 @@ async def test_a_link_that_closes_ends_its_calls(world: World) -> None:
 
 async def test_a_front_that_stops_lets_calls_finish_and_takes_no_more(world: World) -> None:
     slow = asyncio.ensure_future(world.fetch())
-    stream = world.link.open_consume(TARGET, service_pb2.ConsumeRequest(offset=2))
+    stream = world.link.open_consume(TARGET, service_pb2.SumSegmentsRequest(through_index=2))
     await settle()
     stopping = asyncio.ensure_future(world.listener.stop(0.01))
-    assert [(await stream.read()).high_watermark for _ in range(2)] == [0, 1]
+    assert [(await stream.read()).bytes for _ in range(2)] == [0, 1]
     await stopping
     with pytest.raises(ShuttingDown, match="the log is closed"):
         await slow

@@ -35,6 +35,7 @@ from tests.support.node.access import (
     guarded,
     shown_by,
 )
+from tests.support.node.fetch_stream import PartitionFailed, PartitionStream
 from tests.support.waiting import until
 
 __all__ = ["authority", "guarded"]
@@ -242,7 +243,7 @@ async def test_grants_end_at_their_topics_wherever_the_call_arrives(
         name.rpartition("/")[2]
         for name, permission in PERMISSIONS.items()
         if permission.scope is Scope.TOPIC and "Stream" not in name and not name.startswith("GET ")
-    }
+    } | {"FetchStream"}
     assert await shop.denied_on("secret") == all_of_them
     assert await shop.denied_on("no-such-topic") == all_of_them, "a denial does not reveal which topics exist"
     assert await shop.denied_on("../secret") == all_of_them
@@ -393,7 +394,7 @@ async def test_a_role_that_is_taken_away_ends_the_streams_it_opened(
     monkeypatch.setattr(grants_module, "_RECHECK_S", 0.0)
     leader, _ = guarded
     shop = Shop(leader, authority)
-    consumer = shop.log.Consume(service_pb2.ConsumeRequest(topic="own-a"), timeout=TIMEOUT_S)
+    consumer = PartitionStream(shop.log, "own-a")
     assert len((await consumer.read()).batches) == 1
     producer = shop.log.ProduceStream(timeout=TIMEOUT_S)
     await producer.write(service_pb2.ProduceRequest(batches=[batch_of("orders")]))
@@ -404,9 +405,8 @@ async def test_a_role_that_is_taken_away_ends_the_streams_it_opened(
     await producer.write(service_pb2.ProduceRequest(batches=[batch_of("orders")]))
     assert (await producer.read()).results[0].failure.reason == "PERMISSION_DENIED"
     await leader.produce(batch_of("own-a"))
-    with pytest.raises(grpc.aio.AioRpcError) as caught:
+    with pytest.raises(PartitionFailed, match="PERMISSION_DENIED"):
         await consumer.read()
-    assert caught.value.code() is grpc.StatusCode.PERMISSION_DENIED
     file.write_text("[[grant]]\nnonsense = 1\n")
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await shop.log.Fetch(service_pb2.FetchRequest(topic="own-a"), timeout=TIMEOUT_S)
@@ -426,17 +426,13 @@ async def test_of_two_who_follow_a_topic_only_the_one_who_still_may_gets_what_co
     table = TOPICS + '[[grant]]\nclients = ["warehouse"]\nroles = ["consume"]\n'
     write_table(tmp_path, table)
     warehouse = service_pb2_grpc.LogStub(leader.channel_as(authority.client("warehouse")))
-    request = service_pb2.ConsumeRequest(topic="own-a")
-    streams = [
-        log.Consume(request, timeout=TIMEOUT_S) for log in (warehouse, Shop(leader, authority).log, warehouse)
-    ]
+    streams = [PartitionStream(log, "own-a") for log in (warehouse, Shop(leader, authority).log, warehouse)]
     for stream in streams:
         assert len((await stream.read()).batches) == 1
     write_table(tmp_path, table.replace('"shop"', '"another-shop"'))
     result = await leader.produce(batch_of("own-a"))
-    with pytest.raises(grpc.aio.AioRpcError) as caught:
+    with pytest.raises(PartitionFailed, match="PERMISSION_DENIED"):
         await streams[1].read()
-    assert caught.value.code() is grpc.StatusCode.PERMISSION_DENIED
     for stream in (streams[0], streams[2]):
         (batch,) = (await stream.read()).batches
         assert batch.base_offset == result.base_offset

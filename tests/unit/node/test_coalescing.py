@@ -21,13 +21,13 @@ from quorumlog.proto.batch import (
 )
 from quorumlog.proto.batch_pb2 import BatchBody, RecordHeaders
 from quorumlog.proto.checksum import crc32c, key_id_of
-from quorumlog.proto.service_pb2 import ConsumeRequest
 from quorumlog.storage.archive.merging import MERGED_BYTES, MERGED_RECORDS
 from quorumlog.storage.format.offset_index import BatchRow, PackedRows
 from tests.support.kafka.fetching import APPEND_TIME, ask, consumed
 from tests.support.kafka.wire import Wire, batches_of, creation
 from tests.support.keys import OLD, write_keys
 from tests.support.local_node import batch_of
+from tests.support.node.fetch_stream import PartitionStream
 from tests.support.node.merged_batches import TOPIC, alternating, batches, fill, read
 from tests.support.storage.archive import KEY, KEYS, contents, random_record
 
@@ -205,10 +205,7 @@ async def test_a_merged_batch_is_no_longer_than_a_partitions_turn(start_node, pa
     for _ in range(250):
         await node.produce(batch_of(TOPIC))
     (streamed,) = [
-        each
-        async for each in node.log.Consume(
-            ConsumeRequest(topic=TOPIC, until_end=True, encodings=[ENCODING_MERGED])
-        )
+        each async for each in PartitionStream(node.log, TOPIC, end=250, encodings=[ENCODING_MERGED])
     ]
     for response in (streamed, await node.fetch(TOPIC, 0, encodings=[ENCODING_MERGED])):
         assert [each.header.count for each in response.batches] == counts

@@ -1,4 +1,4 @@
-"""Fetch, Consume and ListOffsets: results, waits, refusals and bounds."""
+"""Fetch, FetchStream and ListOffsets: results, waits, refusals and bounds."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from quorumlog.proto import service_pb2
 from quorumlog.proto.token import NO_TOKEN, Token
 from quorumlog.storage.disk.files import OsFile
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info
+from tests.support.node.fetch_stream import PartitionFailed, PartitionStream
 from tests.support.node.fixtures import StartNode
 from tests.support.node.requests import values_in
 from tests.support.tokens import raft_index_of
@@ -35,7 +36,7 @@ async def fill(node: LocalNode, count: int, size: int = 10, topic: str = "orders
 
 def waiting(tails: Tails) -> int:
     """How many wait at the ends of partitions."""
-    return sum(len(signal._waiters) for signal in tails._signals.values())
+    return len(tails._notified) + sum(len(signal._waiters) for signal in tails._signals.values())
 
 
 def counted_reads(node: LocalNode, monkeypatch: pytest.MonkeyPatch) -> list[int]:
@@ -51,9 +52,8 @@ def counted_reads(node: LocalNode, monkeypatch: pytest.MonkeyPatch) -> list[int]
     return served
 
 
-def consume(node: LocalNode, **fields: object) -> grpc.aio.UnaryStreamCall[object, service_pb2.FetchResponse]:
-    request = service_pb2.ConsumeRequest(topic="orders", **fields)
-    return node.log.Consume(request, timeout=TIMEOUT_S)
+def consume(node: LocalNode, **fields: Any) -> PartitionStream:
+    return PartitionStream(node.log, "orders", **fields)
 
 
 async def test_fetch_returns_whole_batches_with_all_their_fields(node: LocalNode) -> None:
@@ -111,7 +111,7 @@ async def test_many_small_batches_take_several_messages(
     await node.create("orders")
     values = await fill(node, 12)
     assert values_in(await node.fetch("orders", 0)) == values[:5]
-    messages = [values_in(message) async for message in consume(node, until_end=True)]
+    messages = [values_in(message) async for message in consume(node, end=12)]
     assert [len(message) for message in messages] == [5, 5, 2]
     assert [value for message in messages for value in message] == values
 
@@ -136,11 +136,12 @@ async def test_a_wait_at_the_tail_ends_when_its_time_is_up(node: LocalNode) -> N
 async def test_an_offset_beyond_the_tail_is_refused_with_the_range(node: LocalNode, offset: int) -> None:
     await node.create("orders")
     await fill(node, 3)
-    for call in (node.fetch("orders", offset), consume(node, offset=offset).read()):
-        with pytest.raises(grpc.aio.AioRpcError) as caught:
-            await call
-        assert caught.value.code() is grpc.StatusCode.OUT_OF_RANGE
-        info = error_info(caught.value)
+    with pytest.raises(grpc.aio.AioRpcError) as caught:
+        await node.fetch("orders", offset)
+    assert caught.value.code() is grpc.StatusCode.OUT_OF_RANGE
+    with pytest.raises(PartitionFailed) as failed:
+        await consume(node, offset=offset).read()
+    for info in (error_info(caught.value), failed.value):
         assert info.reason == "OFFSET_OUT_OF_RANGE"
         assert dict(info.metadata) == {
             "earliest": "0",
@@ -175,11 +176,11 @@ async def test_bytes_that_are_no_request_are_refused(node: LocalNode) -> None:
             await node.channel.unary_unary(f"/quorumlog.v1.Log/{method}")(b"\xff", timeout=TIMEOUT_S)
         assert error_info(caught.value).reason == "BAD_REQUEST"
     with pytest.raises(grpc.aio.AioRpcError) as caught:
-        await node.channel.unary_stream("/quorumlog.v1.Log/Consume")(b"\xff", timeout=TIMEOUT_S).read()
+        await node.channel.stream_stream("/quorumlog.v1.Log/FetchStream")([b"\xff"], timeout=TIMEOUT_S).read()
     assert error_info(caught.value).reason == "BAD_REQUEST"
 
 
-async def test_consume_gives_the_stored_records_and_then_new_ones(node: LocalNode) -> None:
+async def test_a_stream_gives_the_stored_records_and_then_new_ones(node: LocalNode) -> None:
     await node.create("orders")
     values = await fill(node, 3)
     stream = consume(node, offset=1)
@@ -195,19 +196,19 @@ async def test_a_stream_begins_with_a_small_message(node: LocalNode) -> None:
     """Who seeks, and takes one record, does not wait for a MiB."""
     await node.create("orders")
     values = await fill(node, 30, size=30_000)
-    stream = consume(node, until_end=True)
+    stream = consume(node, end=30)
     messages = [values_in(response) async for response in stream]
     assert [len(some) for some in messages] == [2, 4, 8, 16]
     assert [value for some in messages for value in some] == values
 
 
-async def test_consume_until_the_end_stops_at_the_end_of_the_moment(node: LocalNode) -> None:
+async def test_a_stream_stops_at_the_end_of_its_partition(node: LocalNode) -> None:
     await node.create("orders")
     values = await fill(node, 5)
-    stream = consume(node, until_end=True)
+    stream = consume(node, end=5)
     assert values_in(await stream.read()) == values
-    assert await stream.read() is grpc.aio.EOF
-    assert await consume(node, until_end=True, offset=5).read() is grpc.aio.EOF
+    assert await stream.read() is None
+    assert await consume(node, end=5, offset=5).read() is None
 
 
 async def test_a_waiting_consumer_learns_that_its_topic_was_deleted(node: LocalNode) -> None:
@@ -216,9 +217,8 @@ async def test_a_waiting_consumer_learns_that_its_topic_was_deleted(node: LocalN
     stream = consume(node)
     await stream.read()
     await node.topics.DeleteTopic(service_pb2.DeleteTopicRequest(name="orders"), timeout=TIMEOUT_S)
-    with pytest.raises(grpc.aio.AioRpcError) as caught:
+    with pytest.raises(PartitionFailed, match="UNKNOWN_TOPIC"):
         await stream.read()
-    assert error_info(caught.value).reason == "UNKNOWN_TOPIC"
 
 
 async def test_a_consumer_that_goes_away_leaves_nothing_behind(node: LocalNode) -> None:
@@ -243,9 +243,7 @@ async def test_a_consumer_that_never_reads_is_not_read_for(
     served = counted_reads(node, monkeypatch)
     stream = consume(node)
     await until(lambda: len(served) > 0, pause_s=0)
-    quick = [
-        sum(len(batch.body) for batch in message.batches) async for message in consume(node, until_end=True)
-    ]
+    quick = [sum(len(batch.body) for batch in message.batches) async for message in consume(node, end=48)]
     assert sum(quick) > 40_000_000, "another consumer is served in the meantime"
     # HTTP/2's windows, which gRPC widens to 16 MiB on slow links, and the outgoing messages: the
     # rest of these 43 MB stays on disk until the consumer reads.
@@ -319,9 +317,8 @@ async def test_a_reader_of_a_deleted_topic_gets_nothing_of_a_later_one(node: Loc
         info = error_info(caught.value)
         assert info.reason == "TOPIC_REPLACED"
         assert raft_index_of(Token.parse(info.metadata["token"])) == new.topic_id
-    with pytest.raises(grpc.aio.AioRpcError) as caught:  # it was told when the topic was deleted
+    with pytest.raises(PartitionFailed, match="UNKNOWN_TOPIC"):  # it was told when the topic was deleted
         await stream.read()
-    assert error_info(caught.value).reason == "UNKNOWN_TOPIC"
     await ask(new.topic_id)
     assert len(values_in(await node.fetch("orders", 0, topic_id=new.topic_id))) == 3
     with pytest.raises(grpc.aio.AioRpcError) as caught:  # an id that is not there yet, by the cluster's word

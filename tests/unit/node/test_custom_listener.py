@@ -21,6 +21,7 @@ from quorumlog.node.requests.refusal_table import refused_for
 from quorumlog.node.service.services import Services
 from quorumlog.proto import service_pb2
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of
+from tests.support.node.fetch_stream import fetch_in, stream_request
 
 # The listener ----------------------------------------------------------------------------------
 
@@ -143,10 +144,11 @@ async def test_a_third_listener_streams_both_ways(caller: Caller) -> None:
     ]
     assert [response.results[0].base_offset for response in responses] == [0, 2]
     caller.writer.write(b"\n")
-    request = service_pb2.ConsumeRequest(topic="orders", until_end=True)
-    word, response = await caller.ask("Log/Consume", request)
+    caller.writer.write(b'["/quorumlog.v1.Log/FetchStream", ""]\n')
+    caller.writer.write(stream_request("orders", end=4).SerializeToString().hex().encode() + b"\n\n")
+    word, response = await caller.next()
     assert word == "ok"
-    assert len(service_pb2.FetchResponse.FromString(bytes.fromhex(response)).batches) == 2
+    assert len(fetch_in(bytes.fromhex(response)).batches) == 2
 
 
 def test_the_listener_imports_the_services_alone() -> None:

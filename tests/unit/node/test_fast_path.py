@@ -14,6 +14,7 @@ import pytest
 
 from quorumlog.node.security import grants
 from quorumlog.node.security.key_monitor import KeyMonitor
+from quorumlog.node.service.fetch_stream.stream import FetchStream
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.wire.frames import Kind
@@ -22,6 +23,7 @@ from quorumlog.raft.base.supervisor import Supervisor
 from tests.support.certificates import TestAuthority, dialling
 from tests.support.local_node import batch_of, error_info, header_of
 from tests.support.node.access import shown_by, tls_settings
+from tests.support.node.fetch_stream import PartitionFailed, fetch_in, stream_request
 from tests.support.node.requests import values_in
 from tests.support.raw_wire import RawWire
 from tests.support.spans import collect
@@ -180,44 +182,50 @@ async def test_grpc_takes_the_fast_path_and_sends_its_response_before_the_status
     assert error_info(failed.value).reason == "NOT_LEADER"
 
 
+@pytest.fixture
+def steps(monkeypatch):
+    """Gets an item whenever the task of a fetch stream sends a response."""
+    sent, send = [], FetchStream._send
+    monkeypatch.setattr(FetchStream, "_send", lambda *arguments: sent.append(1) or send(*arguments))
+    return sent
+
+
 async def follow(node, wire, number=2):
-    wire.begin(number, Method.CONSUME, service_pb2.ConsumeRequest(topic="orders"), kind=Kind.OPEN)
+    wire.follow(number, stream_request("orders"))
     assert (await wire.read()).kind == Kind.ACCEPTED
     await until(node.raft_group.tails.is_awaited, pause_s=0)
 
 
 async def next_values(wire):
-    return values_in(service_pb2.FetchResponse.FromString((await wire.read()).payload))
+    return values_in(fetch_in((await wire.read()).payload))
 
 
-async def test_a_reader_at_the_tail_gets_each_batch_once_whether_it_is_woken_or_not(stream):
+async def test_a_reader_at_the_tail_gets_each_batch_once_whether_it_is_woken_or_not(stream, steps):
     node, wire = stream.node, stream.wire
     await follow(node, wire)
-    (signal,) = node.raft_group.tails._signals.values()
-    waiters = list(signal._waiters)
     for value in (b"a", b"b"):
         await node.produce(batch_of("orders", [value]))
         assert await next_values(wire) == [value]
-    assert list(signal._waiters) == waiters  # it has slept on
-    for value in (bytes(200_000), b"c"):
+    assert not steps  # it has slept on
+    for value in (bytes(300_000), b"c"):
         await node.produce(batch_of("orders", [value]))
         assert await next_values(wire) == [value]
+    assert steps
     await node.topics.DeleteTopic(service_pb2.DeleteTopicRequest(name="orders"))
-    assert (await wire.failure()).reason == "UNKNOWN_TOPIC"
+    with pytest.raises(PartitionFailed, match="UNKNOWN_TOPIC"):
+        await next_values(wire)
 
 
 @pytest.mark.slow
-async def test_a_reader_at_the_tail_is_not_woken_until_its_quota_is_used_up(stream):
+async def test_a_reader_at_the_tail_is_not_woken_until_its_quota_is_used_up(stream, steps):
     node, wire = stream.node, stream.wire
     await follow(node, wire)
     await set_quota(node, consume_bytes_per_s=10_000)
-    (signal,) = node.raft_group.tails._signals.values()
-    waiters = list(signal._waiters)
     await node.produce(batch_of("orders", [bytes(15_000)]))
     assert await next_values(wire) == [bytes(15_000)]
-    assert list(signal._waiters) == waiters
+    assert not steps
     await node.produce(batch_of("orders", [bytes(1_000)]))
-    assert service_pb2.FetchResponse.FromString((await wire.read()).payload).throttled_ms
+    assert fetch_in((await wire.read()).payload).throttled_ms
 
 
 async def test_a_revoked_grant_stops_the_fast_paths_of_writers_and_readers(start_node, tmp_path, monkeypatch):
@@ -243,7 +251,8 @@ async def test_a_revoked_grant_stops_the_fast_paths_of_writers_and_readers(start
     stream.send(2)
     assert await stream.result() == (2, "PERMISSION_DENIED")
     await node.produce(batch_of("orders", [b"secret"]))
-    assert (await reader.failure()).reason == "PERMISSION_DENIED"
+    with pytest.raises(PartitionFailed, match="PERMISSION_DENIED"):
+        await next_values(reader)
     await writer.close()
     await reader.close()
 

@@ -18,6 +18,7 @@ from quorumlog.raft.base.histogram import BOUNDS_S, Histogram
 from quorumlog.raft.base.status import PeerState
 from tests.support.certificates import TestAuthority
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of
+from tests.support.node.fetch_stream import PartitionStream
 from tests.support.node.fixtures import StartNode
 from tests.support.node.http import work_on
 from tests.support.web import context_of, get
@@ -65,8 +66,7 @@ async def test_what_is_documented_is_there_and_nothing_else(start_node: StartNod
     )
     node.engine.peers["n2"] = PeerState("n2", "h:1", True, None, "replicate", 1)
     await node.create("orders")
-    stream = node.log.Consume(service_pb2.ConsumeRequest(topic="orders", until_end=True))
-    assert await stream.read() == grpc.aio.EOF
+    assert await node.log.FetchStream([service_pb2.FetchStreamRequest()]).read() == grpc.aio.EOF
     async with AsyncClient(node.address, tls=tls) as client:
         await client.commit_offsets("billing", {("orders", 0): 0})
         await work_on(client, "orders", lambda job: None)
@@ -94,7 +94,7 @@ async def test_counts_are_those_of_the_finished_work(web: LocalNode) -> None:
     await web.fetch("orders", 0, partition=1)
     with pytest.raises(grpc.aio.AioRpcError):
         await web.fetch("parcels", 0)
-    stream = web.log.Consume(service_pb2.ConsumeRequest(topic="orders", partition=1), timeout=TIMEOUT_S)
+    stream = PartitionStream(web.log, "orders", partition=1)
     await stream.read()
     now = await scrape(web)
     assert now.value("quorumlog_records_in_total", topic="orders") == 3
@@ -107,7 +107,7 @@ async def test_counts_are_those_of_the_finished_work(web: LocalNode) -> None:
     assert now.value(counted, method="Produce", code="OK") == 1
     assert now.value(counted, method="Fetch", code="OK") == 1
     assert now.value(counted, method="Fetch", code="NOT_FOUND") == 1
-    assert now.value("quorumlog_streams", method="Consume") == 1
+    assert now.value("quorumlog_streams", method="FetchStream") == 1
     stream.cancel()
 
 

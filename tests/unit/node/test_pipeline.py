@@ -322,7 +322,7 @@ async def test_other_methods_and_expired_calls_do_not_run(node):
     stream = node.channel.stream_stream(PIPELINE)(timeout=TIMEOUT_S)
     await stream.read()
     reasons = []
-    for number, method in enumerate((Method.CONSUME.number, 999, Method.PRODUCE.number), 1):
+    for number, method in enumerate((Method.FETCH_STREAM.number, 999, Method.PRODUCE.number), 1):
         call = ForwardedCall(number=number, method=method, timeout_us=0)
         await stream.write(ForwardedCalls(calls=[call]).SerializeToString())
         reasons.append(ForwardedOutcomes.FromString(await stream.read()).outcomes[0].failure.reason)

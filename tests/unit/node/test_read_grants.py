@@ -11,8 +11,10 @@ import pytest
 from quorumlog.client import AsyncClient, PermissionDenied
 from quorumlog.proto import identity, records_pb2, service_pb2
 from quorumlog.proto.methods import Method, Scope
+from quorumlog.proto.service_pb2_grpc import LogStub
 from tests.support.local_node import TIMEOUT_S
 from tests.support.node.access import METHODS, authority, tls_settings  # noqa: F401 - a fixture
+from tests.support.node.fetch_stream import PartitionFailed, PartitionStream
 from tests.support.node.http_api import ENABLED, EVENTS, Raw
 from tests.support.web import context_of
 
@@ -25,7 +27,7 @@ READS = [
     if method.is_read_only
     and method.permission.scope is Scope.TOPIC
     and identity.CONSUME in method.permission.roles
-    and "topic" in METHODS[method].input_type.fields_by_name
+    and ("topic" in METHODS[method].input_type.fields_by_name or method is Method.FETCH_STREAM)
 ]
 RETURN_NO_RECORDS = {Method.LIST_OFFSETS}
 GRANTS = {
@@ -54,12 +56,14 @@ async def shop(start_node, authority):  # noqa: F811
 
 
 def call(shop, who, method, written, offset=0):
+    channel = shop.node.channel_as(shop.authority.client(who))
+    if method is Method.FETCH_STREAM:
+        return PartitionStream(LogStub(channel), written.topic, offset, partition=written.partition)
     name = METHODS[method].input_type.name
     kind = getattr(service_pb2, name, None) or getattr(records_pb2, name)
     request = kind(topic=written.topic)
     if method not in RETURN_NO_RECORDS:
         request.partition, request.offset = written.partition, offset
-    channel = shop.node.channel_as(shop.authority.client(who))
     stub = channel.unary_stream(method) if method.is_stream else channel.unary_unary(method)
     return stub(request.SerializeToString(), timeout=TIMEOUT_S)
 
@@ -72,13 +76,17 @@ async def is_served(shop, who, method, written):
         if error.code() is not grpc.StatusCode.PERMISSION_DENIED:
             raise
         return False
+    except PartitionFailed as failed:
+        if failed.reason != "PERMISSION_DENIED":
+            raise
+        return False
     finally:
         started.cancel()
     return True
 
 
 async def test_every_method_serves_the_same_callers(shop):
-    assert {Method.FETCH, Method.CONSUME, Method.RECORDS_CONSUME, Method.LIST_OFFSETS} < set(READS)
+    assert {Method.FETCH, Method.FETCH_STREAM, Method.RECORDS_CONSUME, Method.LIST_OFFSETS} < set(READS)
     for method in READS:
         of_topic = {who for who in GRANTS if await is_served(shop, who, method, shop.record)}
         assert of_topic == {"owner", "everything", "all-topics"}, method
@@ -108,8 +116,10 @@ async def test_a_waiting_stream_checks_each_new_job(shop):
     end = shop.job.offset + 1
     streams = {each: call(shop, "all-groups", each, shop.job, end) for each in READS if each.is_stream}
     await streams[Method.RECORDS_CONSUME_STREAM].read()  # its first response has no records
-    await streams[Method.CONSUME].initial_metadata()
+    await streams[Method.FETCH_STREAM].call.initial_metadata()
     assert (await shop.queue.send(b"later", delay="1h")).partition == shop.job.partition
+    with pytest.raises(PartitionFailed, match="PERMISSION_DENIED"):
+        await streams.pop(Method.FETCH_STREAM).read()
     for stream in streams.values():
         with pytest.raises(grpc.aio.AioRpcError) as raised:
             await stream.read()

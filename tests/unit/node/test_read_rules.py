@@ -20,7 +20,6 @@ from quorumlog.proto.methods import Method
 from quorumlog.proto.records_pb2 import ConsumeRecordsRequest
 from quorumlog.proto.service_pb2 import (
     AddedPartitions,
-    ConsumeRequest,
     FetchRequest,
     FetchStreamRequest,
     FetchStreamResponse,
@@ -113,7 +112,6 @@ def records(method, **fields):
 # Each reads from offset 0 up to the first record, as a client of its own name.
 WAYS = {
     "fetch": partial(by_grpc, method=Method.FETCH, request=FetchRequest(topic="orders", max_wait_ms=WAIT_MS)),
-    "consume": partial(by_grpc, method=Method.CONSUME, request=ConsumeRequest(topic="orders")),
     "fetch-stream": by_fetch_stream,
     "records": records(Method.RECORDS_CONSUME),
     "records-stream": records(Method.RECORDS_CONSUME_STREAM),

@@ -20,18 +20,19 @@ from quorumlog.proto.records_pb2 import ConsumeRecordsRequest
 from quorumlog.proto.records_pb2_grpc import RecordsStub
 from tests.support import raw_http2
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info
+from tests.support.node.fetch_stream import PartitionStream, stream_request
 from tests.support.node.fixtures import StartNode
 from tests.support.raw_http2 import RawHttp2
 from tests.support.waiting import until
 
-CONSUME = "/quorumlog.v1.Log/Consume"
+STREAM = "/quorumlog.v1.Log/FetchStream"
 FETCH = "/quorumlog.v1.Log/Fetch"
 
 
 async def stuck(node: LocalNode, method: str, count: int = 1) -> RawHttp2:
     """A connection with calls that never reads their responses."""
     request = {
-        CONSUME: service_pb2.ConsumeRequest(topic="orders"),
+        STREAM: stream_request("orders"),
         FETCH: service_pb2.FetchRequest(topic="orders"),
     }
     connection = await asyncio.to_thread(RawHttp2, node.address, window=0)
@@ -80,7 +81,7 @@ async def test_a_stream_that_is_not_read_while_others_wait_ends_and_says_why(
     """The status is there when the reader comes back; other readers notice nothing."""
     for _ in range(100):
         await node.produce(batch_of("orders", [bytes(200_000)]))
-    stream = node.log.Consume(service_pb2.ConsumeRequest(topic="orders"), timeout=TIMEOUT_S)
+    stream = PartitionStream(node.log, "orders")
     first = await stream.read()
     assert first.batches
     budget = budget_of(node)
@@ -98,9 +99,9 @@ async def test_a_stream_that_is_not_read_while_others_wait_ends_and_says_why(
 
 async def test_who_does_not_read_holds_up_no_other_who_follows(node: LocalNode) -> None:
     """What all are given is made once, and each gets it at its own pace."""
-    with contextlib.closing(await stuck(node, CONSUME, 3)):
+    with contextlib.closing(await stuck(node, STREAM, 3)):
         await until(lambda: len(budget_of(node)._slots) == 3)
-        stream = node.log.Consume(service_pb2.ConsumeRequest(topic="orders", offset=1), timeout=TIMEOUT_S)
+        stream = PartitionStream(node.log, "orders", 1)
         for number in range(1, 20):
             await node.produce(batch_of("orders", [bytes(1000)]))
             (batch,) = (await stream.read()).batches
@@ -113,7 +114,7 @@ async def read_on(stream: Any) -> None:
         pass
 
 
-@pytest.mark.parametrize("method", [CONSUME, FETCH])
+@pytest.mark.parametrize("method", [STREAM, FETCH])
 async def test_what_is_not_taken_counts_until_the_connection_ends(node: LocalNode, method: str) -> None:
     """gRPC holds it, whatever was told."""
     connection = await stuck(node, method, 5)
@@ -125,7 +126,7 @@ async def test_what_is_not_taken_counts_until_the_connection_ends(node: LocalNod
     await until(lambda: budget.held_bytes == 0)
 
 
-@pytest.mark.parametrize("method", [CONSUME, FETCH])
+@pytest.mark.parametrize("method", [STREAM, FETCH])
 async def test_who_waits_for_room_gets_it_from_those_who_do_not_read(
     node: LocalNode, method: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -216,7 +217,7 @@ def test_exactly_one_connection_is_cut() -> None:
 
 
 async def test_an_answer_to_who_has_hung_up_counts_no_more(node: LocalNode) -> None:
-    calls = [node.log.Consume(service_pb2.ConsumeRequest(topic="orders")) for _ in range(20)]
+    calls = [PartitionStream(node.log, "orders") for _ in range(20)]
     for call in calls:
         await call.read()
         call.cancel()

@@ -20,6 +20,7 @@ from quorumlog.raft.base.proposal import Proposal
 from quorumlog.storage.errors import OutOfLog
 from tests.support.commands import expiry_before
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info
+from tests.support.node.fetch_stream import PartitionFailed, PartitionStream
 from tests.support.node.fixtures import StartNode
 from tests.support.waiting import until
 
@@ -65,16 +66,14 @@ def overtaken(monkeypatch):
     return event
 
 
-def range_in(error: grpc.aio.AioRpcError) -> dict[str, str]:
-    assert error.code() is grpc.StatusCode.OUT_OF_RANGE, error
-    info = error_info(error)
+def range_in(error: grpc.aio.AioRpcError | PartitionFailed) -> dict[str, str]:
+    info = error if isinstance(error, PartitionFailed) else error_info(error)
     assert info.reason == "OFFSET_OUT_OF_RANGE"
     return {name: value for name, value in info.metadata.items() if name != "token"}
 
 
-def consume(node: LocalNode, offset: int) -> grpc.aio.UnaryStreamCall[object, service_pb2.FetchResponse]:
-    request = service_pb2.ConsumeRequest(topic="orders", offset=offset, max_bytes=1)
-    return node.log.Consume(request, timeout=TIMEOUT_S)
+def consume(node: LocalNode, offset: int, end: int = 0) -> PartitionStream:
+    return PartitionStream(node.log, "orders", offset, end=end, max_bytes=1)
 
 
 @pytest.mark.parametrize("drop", [False, True])
@@ -87,7 +86,7 @@ async def test_below_the_start_every_reader_gets_the_range(start_node: StartNode
         with pytest.raises(grpc.aio.AioRpcError) as caught:
             await node.fetch("orders", offset)
         assert range_in(caught.value) == expected
-        with pytest.raises(grpc.aio.AioRpcError) as caught:
+        with pytest.raises(PartitionFailed) as caught:
             await consume(node, offset).read()
         assert range_in(caught.value) == expected
     response = await node.fetch("orders", start)
@@ -120,7 +119,7 @@ async def test_an_overtaken_consumer_gets_an_error_and_one_that_is_ahead_goes_on
     assert (await ahead.read()).batches[0].base_offset == 29
     start = await move_start(node)
     overtaken.set()
-    with pytest.raises(grpc.aio.AioRpcError) as caught:
+    with pytest.raises(PartitionFailed) as caught:
         await _read_on(behind)
     assert range_in(caught.value) == {"earliest": str(start), "latest": "30", "partition": "0"}
     await node.produce(batch_of("orders", [b"new"]))
@@ -171,17 +170,13 @@ async def test_readers_under_way_while_segments_go(start_node: StartNode) -> Non
 
 async def _read_all(node: LocalNode, offset: int) -> int:
     """Read on to the end, or until it is out of range; return the offset."""
-    call = node.log.Consume(
-        service_pb2.ConsumeRequest(topic="orders", offset=offset, max_bytes=1, until_end=True),
-        timeout=TIMEOUT_S,
-    )
-    found: grpc.aio.AioRpcError | None = None
+    found: PartitionFailed | None = None
     try:
-        async for message in call:
+        async for message in consume(node, offset, end=120):
             for batch in message.batches:
                 assert batch.base_offset == offset
                 offset += 1
-    except grpc.aio.AioRpcError as error:
+    except PartitionFailed as error:
         found = error
     assert offset == 120 if found is None else offset < int(range_in(found)["earliest"])
     return offset
@@ -204,11 +199,11 @@ async def test_a_reader_at_the_tail_of_a_log_that_starts_over_goes_elsewhere(sta
     follower.applied_index = base - 1
     for listener in follower.on_applied:
         listener()
-    for read in (waiting, streamed):
-        with pytest.raises(grpc.aio.AioRpcError) as caught:
-            await read
-        assert caught.value.code() is grpc.StatusCode.UNAVAILABLE
-        assert "yet; retry on another node" in str(caught.value.details())
+    with pytest.raises(grpc.aio.AioRpcError, match="yet; retry on another node") as caught:
+        await waiting
+    assert caught.value.code() is grpc.StatusCode.UNAVAILABLE
+    with pytest.raises(PartitionFailed, match=r"NOT_CAUGHT_UP: .* yet; retry on another node"):
+        await streamed
     for frame in leader.engine.entries[base - 1 :]:
         follower.receive(frame)
     assert (await node.fetch("orders", 29)).high_watermark == 30

@@ -16,6 +16,7 @@ from quorumlog.node.config.data_directory import DirectoryRefused
 from quorumlog.proto import service_pb2
 from quorumlog.storage.errors import Locked
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, config_for, error_info
+from tests.support.node.fetch_stream import PartitionStream
 from tests.support.node.fixtures import StartNode
 from tests.support.waiting import until
 
@@ -69,7 +70,7 @@ async def test_calls_at_once_are_bounded(start_node: StartNode) -> None:
     await node.create("orders")
     await node.produce(batch_of("orders"))
     streams = await node.open_streams("orders", 3)
-    refused = node.log.Consume(service_pb2.ConsumeRequest(topic="orders"), timeout=TIMEOUT_S)
+    refused = PartitionStream(node.log, "orders")
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await refused.read()
     assert caught.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
@@ -80,7 +81,7 @@ async def test_calls_at_once_are_bounded(start_node: StartNode) -> None:
 async def test_a_stop_lets_writes_finish_and_ends_streams(start_node: StartNode) -> None:
     node = await start_node(limits__shutdown_grace="10s")
     await node.create("orders")
-    consumer = node.log.Consume(service_pb2.ConsumeRequest(topic="orders"), timeout=TIMEOUT_S)
+    consumer = PartitionStream(node.log, "orders")
     waiting = asyncio.ensure_future(node.fetch("orders", 0, max_wait_ms=20_000))
     producer = node.log.ProduceStream(timeout=TIMEOUT_S)
     node.engine.hold()

@@ -21,6 +21,7 @@ from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.testing.relay import Relay
 from tests.support.local_node import batch_of
+from tests.support.node.fetch_stream import stream_request
 
 BYTES_PER_S = 125_000  # 1 Mbit/s
 SEVEN_SECONDS = 7 * BYTES_PER_S  # longer than any silence that a client accepts
@@ -75,7 +76,8 @@ async def test_a_stream_ends_when_its_node_falls_silent(start_node):
     link, target = NetworkLink("test", fast_wire=False), Target(f"127.0.0.1:{port}")
     async with slow_link(port, node.address) as relay:
         await link.call(target, service_pb2.StatusRequest(local=True), 30)
-        stream = link.open_consume(target, service_pb2.ConsumeRequest(topic="quiet"))
+        stream = link.open_fetch(target)
+        await stream.write(stream_request("quiet").SerializeToString())
         assert await stream.accepted()
         await relay.obey({"links": LINKS, "shape": {"hold": True}})
         with pytest.raises(errors.Unavailable, match=causes.NO_PONG):

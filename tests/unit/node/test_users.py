@@ -41,6 +41,7 @@ from quorumlog.proto.wire.frames import Kind
 from tests.support.certificates import TestAuthority
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, config_for
 from tests.support.node.access import EVERYBODY, MATRIX, METHODS, TABLE, tls_settings
+from tests.support.node.fetch_stream import PartitionStream, stream_request
 from tests.support.node.fixtures import StartNode
 from tests.support.raw_wire import RawWire
 
@@ -226,15 +227,15 @@ async def test_a_token_replaces_the_password(node: LocalNode, ops: AsyncClient, 
 async def test_a_change_of_a_user_ends_its_streams(
     node: LocalNode, ops: AsyncClient, alice: Tls, change: str
 ) -> None:
-    request, metadata = pb.ConsumeRequest(topic="orders"), login_metadata(alice)
+    metadata = login_metadata(alice)
     fast = await wire(node, "alice")
-    fast.begin(1, Method.CONSUME, request, kind=Kind.OPEN)
+    fast.follow(1, stream_request("orders"))
     assert (await fast.read()).kind == Kind.ACCEPTED
     async with channel(node) as opened:
         log = service_pb2_grpc.LogStub(opened)
         held_back = opened.stream_unary(Method.STATUS)(metadata=metadata, timeout=TIMEOUT_S)
         polling = log.Fetch(pb.FetchRequest(topic="orders", max_wait_ms=20_000), metadata=metadata)
-        stream = log.Consume(request, metadata=metadata, timeout=TIMEOUT_S)
+        stream = PartitionStream(log, "orders", metadata=metadata).call
         await stream.initial_metadata()
         if change != "password":
             await ops.delete_user("alice")

@@ -26,6 +26,7 @@ from tests.support.certificates import TestAuthority, dialling
 from tests.support.local_node import LocalNode, batch_of
 from tests.support.node.access import MATRIX, ROLES, TABLE, shown_by, tls_settings
 from tests.support.node.access import METHODS as SERVICES
+from tests.support.node.fetch_stream import stream_request
 from tests.support.node.fixtures import StartNode
 from tests.support.raw_wire import RawWire
 from tests.support.waiting import until
@@ -78,12 +79,13 @@ async def test_a_number_is_free_once_its_last_frame_is_sent(
     monkeypatch.setattr(node.wire.runner, "run", lingering)
     if last == Kind.RESPONSE:
         wire.begin(1, Method.STATUS, STATUS)
+    elif last == Kind.END:
+        wire.begin(1, Method.READ_STATE, service_pb2.ReadStateRequest(), kind=Kind.OPEN)
     else:
-        topic = "orders" if last == Kind.END else "nowhere"
-        wire.begin(1, Method.CONSUME, service_pb2.ConsumeRequest(topic=topic, until_end=True), kind=Kind.OPEN)
+        wire.follow(1, service_pb2.FetchStreamRequest(ends_of="nowhere"))
     while (await wire.read()).kind != last:
         pass
-    wire.begin(1, Method.CONSUME, service_pb2.ConsumeRequest(topic="orders"), kind=Kind.OPEN)
+    wire.follow(1, stream_request("orders"))
     assert (await wire.read()).kind == Kind.ACCEPTED
     monkeypatch.setattr(node.wire.runner, "run", run)
     may_end.set()  # the end of the first task must not close the second call's stream
@@ -148,7 +150,7 @@ async def test_what_no_client_sends_ends_the_connection(node: LocalNode, connect
         assert await wire.has_ended()
     wire = await connect(node.wire.address)
     for _ in range(2):
-        wire.begin(7, Method.CONSUME, service_pb2.ConsumeRequest(topic="orders"), kind=Kind.OPEN)
+        wire.follow(7, stream_request("orders"))
     assert await wire.ends()
     wire = await connect(node.wire.address)
     wire.send_raw(HEADER.pack(MESSAGE_BYTES_MAX + 7, Kind.PING, 0))
@@ -196,7 +198,7 @@ async def test_random_bytes_harm_no_one(node: LocalNode, wire: RawWire, connect:
 
 async def test_a_method_that_the_node_lacks_is_refused_alone(wire: RawWire) -> None:
     for number, (kind, method) in enumerate(
-        [(Kind.CALL, 250), (Kind.OPEN, 250), (Kind.CALL, Method.CONSUME.number), (Kind.OPEN, 0)]
+        [(Kind.CALL, 250), (Kind.OPEN, 250), (Kind.CALL, Method.FETCH_STREAM.number), (Kind.OPEN, 0)]
     ):
         wire.send(kind, number, CALL_HEADER.pack(method, 0, 0))
         assert (await wire.failure()).reason == "UNSUPPORTED"
@@ -212,10 +214,10 @@ async def test_another_cluster_is_refused(node: LocalNode, wire: RawWire) -> Non
 
 
 async def test_a_cancelled_call_ends(node: LocalNode, wire: RawWire) -> None:
-    wire.begin(1, Method.CONSUME, service_pb2.ConsumeRequest(topic="orders"), kind=Kind.OPEN)
+    wire.follow(1, stream_request("orders"))
     assert await wire.read() == Frame(Kind.ACCEPTED, 1, b"")
     wire.send(Kind.CANCEL, 1)
-    wire.begin(2, Method.CONSUME, service_pb2.ConsumeRequest(topic="orders"), kind=Kind.OPEN)
+    wire.follow(2, stream_request("orders"))
     wire.send(Kind.CANCEL, 2)  # perhaps before it has begun
     await until(lambda: node.wire._calls_in_flight == 0, pause_s=0)
     (connection,) = node.wire._connections
@@ -228,8 +230,7 @@ async def test_a_stream_waits_for_its_reader_and_no_other_does(node: LocalNode, 
     node.wire.budget.write_timeout_s = 60.0
     for _ in range(12):
         await node.produce(batch_of("orders", [bytes(MIB // 4)]))
-    consume = service_pb2.ConsumeRequest(topic="orders", max_bytes=MIB // 4)
-    wire.begin(1, Method.CONSUME, consume, kind=Kind.OPEN)
+    wire.follow(1, stream_request("orders", max_bytes=MIB // 4))
     seen = 0
     while seen < WINDOW_BYTES:
         frame = await wire.read()
@@ -246,7 +247,8 @@ async def test_who_sends_beyond_its_windows_is_cut(
 ) -> None:
     monkeypatch.setattr(module, "_UNREAD_BYTES_MAX", 2 * MIB)
     wire = await connect(node.wire.address)
-    wire.begin(1, Method.CONSUME, service_pb2.ConsumeRequest(topic="orders"), kind=Kind.OPEN)
+    never_reads = service_pb2.SumSegmentsRequest(bytes_per_second=1, through_index=node.engine.applied_index)
+    wire.begin(1, Method.SUM_SEGMENTS, never_reads, kind=Kind.OPEN)
     wire.send_raw((HEADER.pack(size, Kind.MESSAGE, 1) + bytes(size)) * count)
     assert await wire.ends()
 
@@ -276,7 +278,7 @@ async def test_calls_beyond_the_limit_are_refused(start_node: StartNode, connect
     await node.create("orders")
     wire = await connect(node.wire.address)
     for number in range(3):
-        wire.begin(number, Method.CONSUME, service_pb2.ConsumeRequest(topic="orders"), kind=Kind.OPEN)
+        wire.follow(number, stream_request("orders"))
         assert (await wire.read()).kind == Kind.ACCEPTED
     wire.begin(3, Method.STATUS, STATUS)
     assert (await wire.failure()).reason == "BUSY"
@@ -286,7 +288,7 @@ async def test_calls_beyond_the_limit_are_refused(start_node: StartNode, connect
 
 
 async def test_a_node_that_stops_ends_its_streams_and_says_why(node: LocalNode, wire: RawWire) -> None:
-    wire.begin(1, Method.CONSUME, service_pb2.ConsumeRequest(topic="orders"), kind=Kind.OPEN)
+    wire.follow(1, stream_request("orders"))
     assert (await wire.read()).kind == Kind.ACCEPTED
     stopping = asyncio.create_task(node.stop())
     assert (await wire.failure()).reason == "SHUTTING_DOWN"

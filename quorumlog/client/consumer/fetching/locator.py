@@ -94,7 +94,7 @@ class Locator:
     async def _bounds(
         self, topics: Collection[str], deadline: Deadline
     ) -> tuple[dict[str, service_pb2.TopicBounds], Token]:
-        """Return these topics' offset ranges, and the token for reading them. An older node has no ranges."""
+        """Return these topics' offset ranges, and the token for reading them."""
         known, is_committed = NO_TOKEN, self._options.consistency == "committed"
         if not is_committed:  # else whatever the replica has, also of the topics
             known = reduce(Token.merged, map(self._connection.topics.described_at, topics), known)
@@ -108,7 +108,7 @@ class Locator:
         request = service_pb2.ListOffsetsRequest(topic=next(iter(topics)), bounds_of=topics, **fields)
         try:
             response = await self._connection.call(request, node=node, deadline=deadline, suggesting=False)
-        except errors.UnknownTopic:  # an older node may only lag, so the topics' descriptions decide
+        except errors.UnknownTopic:  # the node may only lag, so the topics' descriptions decide
             return {}, NO_TOKEN
         token = Token(response.token)
         for each in response.bounds:
@@ -127,7 +127,7 @@ class Locator:
     ) -> dict[TopicPartition, AnyCursor]:
         if bounds is not None and max(chosen or (0,)) < len(bounds.end_offsets):
             count, topic_id = len(bounds.end_offsets), bounds.topic_id
-        else:  # the node is older, or may lag behind the addition of partitions
+        else:  # the node may lag behind the creation of the topic, or of its partitions
             bounds, token = None, NO_TOKEN
             count = await self._connection.topics.partitions(topic, fresh=True, deadline=deadline)
             topic_id = self._connection.topics.topic_id(topic)
