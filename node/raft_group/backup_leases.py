@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 LEASE_S: Final = 15.0  # after the last renewal: how long a killed backup delays the cleaner
-HOLD_S_MAX: Final = 3600.0  # without progress; older releases report none, and copy 180 GB at 50 MB/s
+HOLD_S_MAX: Final = 3600.0  # without progress
 REST_S: Final = 300.0  # the pause in which the cleaner catches up
 LEASES_MAX: Final = 64
 

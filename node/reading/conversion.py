@@ -1,6 +1,6 @@
 """Converts stored batches for readers that need another form.
 
-Kafka batches are translated for native readers that cannot decode them, such as those of release 0.1.0.
+Kafka batches are translated for native readers that cannot decode them, such as those without the codec.
 Merged batches (several stored as one) are split for readers that need the originals or their append times.
 """
 

@@ -333,5 +333,5 @@ def _shape(topic: Topic) -> tuple[int, int]:
 async def _cluster_id(client: AsyncClient, role: str) -> bytes:
     if cluster_id := await connection_of(client).cluster_id(_CLUSTER_ID_WAIT_MS):
         return cluster_id
-    hint = "check that the cluster has a leader; if release 0.1.0 created it, run `quorumlog cluster upgrade`"
+    hint = "check that the cluster has a leader, and that all its members are up"
     raise CopyRefused(f"the {role} cluster has not been assigned a cluster id yet", hint=hint)

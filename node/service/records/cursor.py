@@ -6,11 +6,9 @@
     CLUSTER.TOPIC.all.7-00-012        a leading zero marks a partition that the read has not begun
     kKEY.CLUSTER.TOPIC.all.7-0-12     the read follows one key, which is in URL-safe base64
 
-The first two are the released ids of event streams, which keep that form so that older nodes accept them.
-Those nodes ignore a leading zero, and refuse such an offset if it is trimmed.
+The first two are the ids of event streams. Clients store cursors, so every form stays valid.
 Other cursors start with a checksum, because one that is cut short would be a valid, earlier position.
-The key comes first, so that cutting a cursor short cannot remove it. Nodes before 0.8.0 refuse that form, and
-so never continue the read without its key.
+The key comes first, so that cutting a cursor short cannot remove it.
 No form needs escaping in a URL, a header, JSON or a shell.
 """
 

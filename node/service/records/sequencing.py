@@ -45,8 +45,7 @@ _NUMBER_BYTES: Final = 8
 _CHECKSUM_BYTES: Final = 4
 _CHECKSUMS: Final = 1 << 32
 _PARTITION_COUNTS: Final = 1 << 16  # more than a cluster can have
-# Release 0.5.0 assumes that a request starts its batches, and would answer a retry with wrong offsets. A
-# chain inverts its checksum, so that such a node reports OUT_OF_SEQUENCE instead.
+# The log stores the checksum of a chain of several requests inverted, and that of a single one as it is.
 _INVERTED: Final = _CHECKSUMS - 1
 
 

@@ -31,6 +31,10 @@ def test_a_remark_is_recognized():
     assert found(LEVEL, text) == ["level 3"]
 
 
+def test_no_other_page_names_an_old_release():
+    assert {name_of(page): names for page in PAGES if (names := found(OLD, page.read_text()))} == {}
+
+
 def test_no_guide_names_a_feature_level():
     """A command in a code block may print the current level."""
     prose = {name_of(page): re.sub(r"(?ms)^```.*?^```", "", page.read_text()) for page in GUIDES}
