@@ -28,7 +28,7 @@ from pathlib import Path
 from subprocess import Popen
 
 from quorumlog.proto.features import Feature
-from tests.compat.golden import HERE
+from tests.compat.golden import HERE, make_states
 from tests.compat.previous import RELEASES, records, shop
 from tests.compat.previous.build import Build, released_build
 from tests.support.nodes import NodeCluster
@@ -209,6 +209,18 @@ def without_id(build: Build, out: Path, *, has_follower: bool) -> None:
         _run(build, nodes, "client.set_setting('log.retention_age', 'none')")
 
 
+def states(build: Build, out: Path) -> None:
+    """Entries of the release's own level, and the state after each.
+
+    From level 7 also entries across upgrades, and of a cluster with more groups than level 3 allowed.
+    """
+    make_states.make(build, out / "own-level.json", [build.level])
+    if Feature.UNREAD_GAPS.is_in(build.level):
+        make_states.make(build, out / "many-groups.json", [build.level], level_3_groups=4)
+        for level in (2, 3, 5):
+            make_states.make(build, out / f"from-level-{level}.json", [level, build.level])
+
+
 @contextmanager
 def _nodes(build: Build, out: Path, count: int = 1, *, starts: bool = True) -> Iterator[NodeCluster]:
     """Run nodes of a release. Then stop them, and move their directories to `out`."""
@@ -283,6 +295,7 @@ FIXTURES: dict[str, Callable[[Build, Path], None]] = {
     **{f"{version}/crashed": crashed for version in VERSIONS},
     **{f"{version}/embedded": embedded for version in VERSIONS},
     **{f"{version}/embedded-crashed": embedded_crashed for version in VERSIONS},
+    **{f"{version}/states": states for version in VERSIONS},
     **{f"{version}/backup": backup for version in VERSIONS[1:]},
     **{f"{version}/tiered": tiered for version in (*VERSIONS[3:], "0.6.0")},
     "0.1.0/cluster": partial(node, count=3),

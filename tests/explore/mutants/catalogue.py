@@ -7,6 +7,7 @@ from typing import Final
 
 from tests.explore.mutants.mutant import Edit, Mutant, Runs
 from tests.explore.mutants.reading import READING
+from tests.explore.mutants.replay import REPLAY
 from tests.explore.mutants.tables import TABLES
 from tests.explore.mutants.writing import WRITING
 
@@ -1005,4 +1006,4 @@ OURS: Final[Sequence[Mutant]] = (
     ),
 )
 
-MUTANTS: Final[Sequence[Mutant]] = (*REVIEWED, *OURS, *WRITING, *READING, *TABLES)
+MUTANTS: Final[Sequence[Mutant]] = (*REVIEWED, *OURS, *WRITING, *READING, *TABLES, *REPLAY)
