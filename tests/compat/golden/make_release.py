@@ -3,7 +3,7 @@
     python -m tests.compat.golden.make_release [PATTERN ...]
 
 A pattern such as `0.8.0/*` selects fixtures, which are replaced. Without one, the missing fixtures are made.
-That needs the git history, a C compiler, SeaweedFS, and for releases up to 0.7.0 the package lz4.
+That needs the git history, a C compiler and SeaweedFS.
 
 A fixture holds a folder for each node (`n1`), or `data` for an embedded log. Ids, times and ports differ
 between runs, but the tests expect the same content. That is what the programs in tests/compat/previous write,

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from itertools import product
 from pathlib import Path
+from subprocess import Popen
 
 import pytest
 
 from quorumlog.client import Client
 from quorumlog.node.__main__ import EXIT_CANNOT_START
-from tests.compat.previous import shop
+from tests.compat.previous import shop, traffic
 from tests.compat.previous.build import Build, next_build, released_build
-from tests.support.load import Load, check_replica
 from tests.support.nodes import NodeProcess, StartCluster
 from tests.support.releases import lead, switch, upgrade
-from tests.support.waiting import eventually
+from tests.support.waiting import UNIT_S, eventually
 
 pytestmark = pytest.mark.slow
 
@@ -50,21 +53,65 @@ def check_refused(node: NodeProcess, old: Build, new: Build) -> None:
         assert f"expected at most {old.level}, got {new.level}: a newer quorumlog wrote this log" in said
 
 
-def test_rolling_upgrade_and_rollback_under_load(start_cluster: StartCluster, old: Build, new: Build) -> None:
+class Traffic:
+    """The program traffic.py, running with the client of one build."""
+
+    def __init__(self, process: Popen[str], name: str, client: Client) -> None:
+        self._process, self._name, self._client = process, name, client
+
+    def wait_for_more(self) -> None:
+        def count() -> int:
+            assert self._process.poll() is None, f"the {self._name} client has failed"
+            return self._client.end_offsets(traffic.topics_of(self._name)[1])[0]
+
+        enough = count() + 3 * traffic.ROUND
+        eventually(lambda: count() >= enough, f"the {self._name} client continues", 60)
+
+    def finish(self, nodes: Iterable[str]) -> None:
+        """Stop it, and check that every replica has each of its records once, at the acknowledged offset."""
+        printed, _ = self._process.communicate(timeout=60 * UNIT_S)
+        assert self._process.returncode == 0
+        places = product(range(traffic.PARTITIONS), range(int(printed)))
+        expected = [(partition, offset, b"%d" % offset) for partition, offset in places]
+        for topic, node in product(traffic.topics_of(self._name), nodes):
+            with self._client.consumer(
+                topic, end="latest", from_node=node, consistency="linearizable"
+            ) as read:
+                assert sorted((each.partition, each.offset, each.value) for each in read) == expected
+
+
+@contextmanager
+def running_traffic(build: Build, name: str, client: Client, servers: Iterable[str]) -> Iterator[Traffic]:
+    for topic in traffic.topics_of(name):
+        client.create_topic(topic, traffic.PARTITIONS)
+    with build.running(traffic.__file__, ",".join(servers), name) as process:
+        yield Traffic(process, name, client)
+
+
+def test_rolling_upgrade_and_rollback_under_clients_of_both_releases(
+    start_cluster: StartCluster, old: Build, new: Build
+) -> None:
     cluster = start_cluster(settings={"log.segment_entries": 200}, serving=False)
     switch(cluster, old, *cluster.nodes)
-    cluster.replica("n1").create_topic(TOPIC)
     servers = cluster.bootstrap_servers
-    with Client(servers) as client, Load("load", servers, TOPIC) as load:
+    with (
+        Client(servers) as client,
+        running_traffic(old, "old", client, servers) as old_client,
+        running_traffic(new, "new", client, servers) as new_client,
+    ):
+
+        def wait_for_more() -> None:
+            old_client.wait_for_more()
+            new_client.wait_for_more()
 
         def roll(build: Build, *names: str) -> None:
             for name in names:
                 eventually(lambda name=name: client.check_stop(name).safe, f"{name} may stop", 60)
                 switch(cluster, build, name)
                 lead(client, name)  # so each build leads the other one
-                load.wait_for_more(200)
+                wait_for_more()
 
-        load.wait_for_more(200)
+        wait_for_more()
         roll(new, "n1", "n2")
         eventually(lambda: upgrade(client) == old.level, "the level stays")
         eventually(lambda: "is not supported by n3" in str(upgrade(client, new.level)), "n3 is named")
@@ -76,12 +123,11 @@ def test_rolling_upgrade_and_rollback_under_load(start_cluster: StartCluster, ol
         eventually(lambda: all(level_at(client, name) == new.level for name in cluster.nodes), "all know it")
         cluster["n1"].stop()
         check_refused(cluster["n1"], old, new)
-        load.wait_for_more(200)
+        wait_for_more()
         switch(cluster, new, "n1")
-        load.wait_for_more(200)
-        promised = load.finish()
-        for name in cluster.nodes:
-            check_replica(cluster.replica(name), TOPIC, promised)
+        wait_for_more()
+        old_client.finish(cluster.nodes)
+        new_client.finish(cluster.nodes)
         assert client.compare_replicas().equal
 
 

@@ -27,7 +27,7 @@ def node(tmp_path, level, monkeypatch):
         assert reopened.machine.snapshot() == state
 
 
-@pytest.mark.parametrize(("level", "slots"), [(3, 3), (4, 0), (5, 0)])
+@pytest.mark.parametrize(("level", "slots"), [(3, 3), (4, 0), (NEWEST_LEVEL, 0)])
 def test_an_empty_group_without_offsets_holds_no_slots_and_expires(node, slots):
     side = Side(node)
     sync = pb.SyncGroup(group_id=side.group_id, owners=[pb.TopicMoves(topic_id=1)])
@@ -36,7 +36,7 @@ def test_an_empty_group_without_offsets_holds_no_slots_and_expires(node, slots):
     assert node.machine.groups.usage.partitions == 3
     side.leave(*side.group.members)
     assert node.machine.groups.usage.partitions == slots
-    assert bool(list(expired([side.group], node.machine, 1_000 + EMPTY_MS))) == (not slots)
+    assert list(expired([side.group], node.machine, 1_000 + EMPTY_MS))
 
 
 @pytest.mark.parametrize(("level", "count"), [(4, 1), (5, 2)])

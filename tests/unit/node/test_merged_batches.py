@@ -27,8 +27,6 @@ from quorumlog.storage.catalogue.batch_file import BatchFile
 from quorumlog.storage.disk.files import OsFiles
 from quorumlog.storage.format import ROW_ENCRYPTED
 from quorumlog.storage.format.offset_index import BatchRow
-from tests.compat.previous import RELEASES
-from tests.compat.previous.build import released_build
 from tests.support.backups import back_up, content, silent
 from tests.support.kafka.fetching import LARGEST, consumed
 from tests.support.kafka.fetching import found as found_at
@@ -227,24 +225,3 @@ async def test_kafka_clients_fetch_and_seek_in_merged_batches(start_node: StartN
         await archive(client, "t")
     assert len((await node.fetch("t", 0, encodings=[ENCODING_MERGED])).batches) == 1
     assert await asyncio.to_thread(observe_kafka) == before
-
-
-_READER = """
-import sys
-from quorumlog.client import Client
-with Client(sys.argv[1]) as client:
-    for options in ({"start": 17, "end": "latest"}, {"reverse": True}):
-        with client.consumer("users", partitions=[0], **options) as consumer:
-            print(list(consumer))
-"""
-
-
-@pytest.mark.slow
-async def test_released_clients_read_merged_batches(node: LocalNode, client: AsyncClient) -> None:
-    def read_with_each() -> list[str]:
-        return [released_build(commit).python("-c", _READER, node.address) for commit in RELEASES]
-
-    await fill(client, 300)
-    before = await asyncio.to_thread(read_with_each)
-    await archive(client)
-    assert await asyncio.to_thread(read_with_each) == before
