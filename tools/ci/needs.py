@@ -318,7 +318,7 @@ def _make_base_image() -> Provided:
 
 
 def _fetch_history() -> Provided:
-    """The releases are built from their commits."""
+    """The last release is built from its commit."""
     if _run("git", "rev-parse", "--is-shallow-repository").strip() == "true":
         _run("git", "fetch", "--quiet", "--unshallow")
     return Provided()

@@ -1,6 +1,6 @@
 """Finds a node's log calls in its source, because most events need a fault to occur.
 
-The compatibility tests also run this file with each release, so it imports nothing from `tools`.
+The compatibility tests also run this file with the last release, so it imports nothing from `tools`.
 """
 
 from __future__ import annotations

@@ -1,20 +1,45 @@
-"""The accepted differences from the last release. Any other fails the tests."""
+"""The accepted differences from the last release. Any other fails the tests.
 
-# A regular expression for whole lines of the comparison -> why they are accepted.
-ACCEPTED = {
-    r".*\.consumer: the default of strict was False, is True": "a missed tombstone is an error",
-    r".*\.producer: the default of exit_flush_ms was 5000, is None": "the exit waits as close() does",
+Each table maps a regular expression for whole lines of a comparison to the words with which the changelog
+announces that change under "Action required".
+"""
+
+import re
+from collections.abc import Iterable, Mapping
+
+INTERNAL = ""  # only nodes notice it
+
+PYTHON_API = {
+    r".*\.consumer: the default of strict was False, is True": "`strict=False`",
+    r".*\.producer: the default of exit_flush_ms was 5000, is None": "`exit_flush_ms=5000`",
+    r".*\bPendingRecords?(: is gone)?": "`PendingRecord`",
+    r".*\bTicket(: is gone)?": "`Ticket`",
+    r".*\.set_sync_policy: is gone": "set_sync_policy(",
+    r".*\.assign: (parameter places|the default of partitions was None,) is gone": "assign(places=",
+    r".*Metadata\.raft_index: is gone": "`raft_index`",
+    r".*\.Token\.(__int__|of_index): is gone": "`int(token)`",
+    r".*\.Tls\.credentials: is gone": "`Tls.credentials()`",
+    r"quorumlog\.client\.errors: is gone": "`quorumlog.client.errors`",
 }
-CHANGED_FIELDS = {
-    "quorumlog.v1.ConsumeRecordsRequest.partition: was uint32 partition = 2, is optional uint32 partition = 2"
+PROTOS = {
+    r".*\.ConsumeRecordsRequest\.partition: .*, is optional uint32 partition = 2": "Generate your stubs again",
+    r".*\.(ProduceResult|(OpenProducer|Topic|Members)Response)\.raft_index: .*, is gone": "`raft_index`",
+    r".*\.(Fetch|ListOffsets|ListTopics)Response\.applied_index: .*, is gone": "`applied_index`",
+    r".*Request\.min_raft_index: .*, is gone": "`min_raft_index`",
+    r".*\.(Cluster\.SetSyncPolicy|SetSyncPolicy(Request|Response))\b.*, is gone": "`Cluster/SetSyncPolicy`",
+    r".*\.Hello\.client_address: .*, is gone": INTERNAL,  # the last release reads `listeners` first
+}
+OUTPUT = {r"produce .*: \.raft_index is gone": "`produce -o json`"}
+# The node used to warn of these configurations, and now refuses them.
+EVENTS = {
+    r"listener\.(tls_is_off|without_tls|sasl_without_tls)_.*": "Without TLS, a node refuses to listen",
 }
 
-# Warnings about a configuration with which a node no longer starts, and their names in 0.2.0.
-REMOVED_EVENTS = {
-    "listener.tls_is_off_anyone_who_can_reach_or",
-    "listener.without_tls_anyone_who_reaches_or_has_full",
-    "listener.sasl_without_tls_kafka_clients_send_their_passwords",
-}
 
-# Titles that were wrong. Their columns have kept their position and content.
-RETITLED = {"HIGHEST PARTITION": "HIGHEST LAG"}
+def check(differences: Iterable[str], accepted: Mapping[str, str]) -> None:
+    """Fail unless each difference is accepted, and each accepted one occurs."""
+    lines = sorted(differences)
+    found = [line for line in lines if not any(re.fullmatch(each, line) for each in accepted)]
+    assert not found, "\n".join(found)
+    unused = [each for each in accepted if not any(re.fullmatch(each, line) for line in lines)]
+    assert not unused, f"remove these from the accepted differences: {unused}"

@@ -10,7 +10,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorSet
 
 import quorumlog.proto
 from tests.compat.previous.build import released_build
-from tests.compat.release.accepted import CHANGED_FIELDS
+from tests.compat.release import accepted
 from tests.compat.release.surfaces.descriptors import breaks
 
 SAMPLE = """
@@ -53,7 +53,7 @@ def breaks_of_edit(old: str, new: str, folder: Path) -> list[str]:
 def test_the_checkout_is_compatible_with_the_last_release(tmp_path: Path) -> None:
     released = compiled(released_build().path[0] / "quorumlog" / "proto", tmp_path / "set")
     today = compiled(Path(quorumlog.proto.__file__).parent, tmp_path / "set")
-    assert set(breaks(released, today)) <= CHANGED_FIELDS
+    accepted.check(breaks(released, today), accepted.PROTOS)
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ import pytest
 
 from quorumlog.node.logs.events import REWORDED
 from tests.compat.previous.build import released_build
-from tests.compat.release.accepted import REMOVED_EVENTS
+from tests.compat.release import accepted
 from tools.generate import log_calls
 
 Lines = Iterable[Mapping[str, str]]
@@ -44,4 +44,4 @@ def test_the_events_of_the_last_release_keep_their_name_logger_and_keys(lines: L
         for each in (json.loads(released_build().python("-P", log_calls.__file__)), lines)
     )
     assert ("quorumlog.node.node", "node.stopping", "message") in old
-    assert {event for _, event, _ in old - new} <= REMOVED_EVENTS
+    accepted.check({event for _, event, _ in old - new}, accepted.EVENTS)

@@ -52,8 +52,7 @@ def of_checkout(extract):
 @pytest.mark.parametrize("extract", [settings_of, routes_of])
 def test_nothing_of_the_last_release_is_missing(extract: Extract, tmp_path: Path) -> None:
     missing = extract(released_build(), tmp_path / "old") - of_checkout(extract)
-    # This default is now the minimum of a rate that follows the data: see docs/reference/compatibility.md.
-    assert missing <= {'log.scrub_mb_per_s = "4"'}
+    assert missing == set()
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ import pytest
 
 from quorumlog.local.addresses import free_addresses
 from tests.compat.previous.build import CHECKOUT, Build, released_build
-from tests.compat.release.accepted import RETITLED
+from tests.compat.release import accepted
 from tests.compat.release.surfaces import output
 from tests.support.releases import flags
 
@@ -42,9 +42,7 @@ def test_the_keys_and_columns_of_the_last_release_are_intact(new: output.Surface
     old = output_of(released_build(), tmp_path)
     assert ".nodes[].node_id" in old["keys"]["cluster status"]
     assert "topic ls -o wide: TOPIC" in old["columns"]
-    for titles in old["columns"].values():
-        titles[:] = [RETITLED.get(each, each) for each in titles]
-    assert output.breaks(old, new) == []
+    accepted.check(output.breaks(old, new), accepted.OUTPUT)
 
 
 def surface_of(value: object, table: str) -> output.Surface:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import importlib
 import json
 import linecache
-import re
 import sys
 from collections.abc import Callable, Iterator
 from functools import cache
@@ -15,7 +14,7 @@ from typing import Any
 import pytest
 
 from tests.compat.previous.build import released_build
-from tests.compat.release.accepted import ACCEPTED
+from tests.compat.release import accepted
 from tests.compat.release.surfaces import python_api
 
 SAMPLE = """
@@ -51,11 +50,7 @@ def api_of() -> dict[str, Any]:
 def test_the_python_api_of_the_last_release_is_intact() -> None:
     names = api_of()["names"]
     assert {"quorumlog.client.Client.producer", "quorumlog.testing.cluster.LocalCluster.kill"} <= set(names)
-    differences, accepted = python_api.breaks(names), ACCEPTED
-    found = [line for line in differences if not any(re.fullmatch(each, line) for each in accepted)]
-    assert not found, "\n".join(found)
-    unused = [each for each in accepted if not any(re.fullmatch(each, line) for line in differences)]
-    assert unused == [], "remove these from the accepted differences"
+    accepted.check(python_api.breaks(names), accepted.PYTHON_API)
 
 
 @pytest.mark.slow

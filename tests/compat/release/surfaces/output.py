@@ -162,9 +162,6 @@ def _filled(client: Any) -> Iterator[None]:
     with client.producer() as producer:
         for _ in range(2):
             producer.send("orders", b"espresso", key=b"table 7", headers=[("size", b"small")])
-    if not hasattr(client, "queue"):  # the first release
-        yield
-        return
     with client.outbox("relay") as outbox:
         outbox.send("orders", b"tea", mark=1)
     with client.queue("orders", group="mailer") as queue:

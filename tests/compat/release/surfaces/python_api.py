@@ -218,9 +218,7 @@ def _signature(each: Any) -> Facts:
         parameters = inspect.signature(each).parameters.values()
     except ValueError:  # inherited from a class that is written in C
         return {}
-    # `**others: Never` says nothing about valid calls. previous/records.py passes what it accepted.
-    typed = (each for each in parameters if each.annotation != "Never")
-    return {"parameters": [[each.name, each.kind.name, _default(each.default)] for each in typed]}
+    return {"parameters": [[each.name, each.kind.name, _default(each.default)] for each in parameters]}
 
 
 def _default(value: object) -> str | None:
