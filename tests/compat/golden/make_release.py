@@ -287,8 +287,8 @@ def _kill_under_load(writer: Popen[str], kill: Callable[[], None], out: Path) ->
     (out / "acknowledged.json").write_text(json.dumps(dict(acknowledged)))
 
 
-# The release that makes the fixtures of each feature level.
-VERSIONS = list({release.level: version for version, release in RELEASES.items()}.values())
+# The releases that make a full set of fixtures: one for each feature level, and every future one.
+VERSIONS = [each for each in RELEASES if each not in ("0.6.0", "0.7.0")]
 
 FIXTURES: dict[str, Callable[[Build, Path], None]] = {
     **{f"{version}/node": node for version in VERSIONS},

@@ -22,7 +22,8 @@ PYTHON_API = {
     r"quorumlog\.client\.errors: is gone": "`quorumlog.client.errors`",
 }
 PROTOS = {
-    r".*\.ConsumeRecordsRequest\.partition: .*, is optional uint32 partition = 2": "Generate your stubs again",
+    r".*\.ConsumeRecordsRequest\.partition: .*, is optional uint32 .*": "Generate your stubs again",
+    r".*\.(Log\.Consume|ConsumeRequest)\b.*, is gone": "`Log/Consume`",
     r".*\.(ProduceResult|(OpenProducer|Topic|Members)Response)\.raft_index: .*, is gone": "`raft_index`",
     r".*\.(Fetch|ListOffsets|ListTopics)Response\.applied_index: .*, is gone": "`applied_index`",
     r".*Request\.min_raft_index: .*, is gone": "`min_raft_index`",

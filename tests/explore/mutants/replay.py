@@ -19,7 +19,7 @@ _RELEASES: Final = "tests/compat/golden/test_releases.py"
 _GOLDEN: Final = "tests/compat/golden/test_golden.py"
 _CLAIMS: Final = f"{_GOLDEN}::test_a_claim_is_replaced_by_a_manifest_and_no_object_is_lost"
 _IDS: Final = "tests/compat/golden/test_cluster_id.py"
-_MACHINE: Final = (_STATES, "tests/unit/machine")
+_MACHINE: Final = ("--tier=quick", "--tier=slow", _STATES, "tests/unit/machine")
 
 
 def _functions(node: ast.Module | ast.ClassDef, scope: str = "") -> Iterator[tuple[str, ast.AST]]:

@@ -69,6 +69,16 @@ def test_level_4_has_room_for_more_groups_and_encodes_them_ahead(node, count, mo
     assert sum(group.frozen is not None for group in node.machine.groups) == count
 
 
+@pytest.mark.parametrize(("level", "partitions"), [(3, 3), (4, 6)])
+def test_level_4_has_room_for_more_partitions_in_groups(node, partitions, monkeypatch):
+    monkeypatch.setattr(groups, "LEVEL_3_PARTITIONS", 5)
+    offsets = [pb.TopicOffsets(topic_id=1, partitions=[0], offsets=[0])]
+    for name in "ab":
+        (created,) = node.one(one(create_group=pb.CreateGroup(name=name)))
+        node.one(one(seek_group=pb.SeekGroup(group_id=created.group_id, topics=offsets)))
+    assert node.machine.groups.usage.partitions == partitions
+
+
 @pytest.mark.parametrize(
     "use",
     [

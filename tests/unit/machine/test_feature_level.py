@@ -137,3 +137,13 @@ def test_a_guard_fails_if_partitions_were_added_after_the_leader_checked_it(node
     guard[0][0].guard.partition_count = 1
     node.one(grow(2))
     assert dict(node.one(together(guard, append(1))).metadata)["guard"] == "partitions"
+
+
+@pytest.mark.parametrize(("level", "birth_id"), [(3, b""), (4, b"assigned")])
+def test_an_upgrade_assigns_the_cluster_id_from_level_4(
+    node: MachineOnLog, level: int, birth_id: bytes
+) -> None:
+    node.entry(create("orders"), level=1)
+    setting = entry_pb2.SetFeatureLevel(level=level, birth_id=b"assigned")
+    node.one(((entry_pb2.Operation(set_feature_level=setting),), ()))
+    assert node.machine.birth_id == birth_id

@@ -20,6 +20,7 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from tests.support.commands import MachineOnLog, append, create, delete, machine_on_log, together
 from tests.support.machine.groups import move_start, one, reason
+from tests.support.machine.operations import archive
 
 pb = entry_pb2
 
@@ -63,9 +64,9 @@ class Side:
 
 
 @pytest.fixture
-def side(tmp_path: Path) -> Iterator[Side]:
+def side(tmp_path: Path, level: int) -> Iterator[Side]:
     with machine_on_log(tmp_path) as node:
-        node.one(create("jobs", 1))
+        node.entry(create("jobs", 1), level=level)
         node.one(append(1, [b"x"] * 10))
         yield Side(node)
 
@@ -73,6 +74,13 @@ def side(tmp_path: Path) -> Iterator[Side]:
 def failures(side: Side) -> dict[int, int]:
     """Return how often each record has failed."""
     return {offset: failure.attempts for offset, failure in side.ownership.settled[0].failed.items()}
+
+
+@pytest.mark.parametrize(("level", "reasons"), [(5, []), (6, ["3 records are lost"])])
+def test_jobs_in_a_declared_gap_get_an_event_from_level_6(side: Side, reasons: list[str]) -> None:
+    side.node.one(archive(0, 1, 7, lost=[pb.LostRange(topic_id=1, first=2, end=5)]))
+    assert side.settle(0, (6,)) == RecordsSettled(6)
+    assert [event.reason for event in side.group.events if event.kind == "skipped"] == reasons
 
 
 def test_records_are_done_in_any_order(side: Side) -> None:

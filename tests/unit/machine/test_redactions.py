@@ -10,7 +10,8 @@ from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.result import RecordsRedacted, Refused
 from quorumlog.proto import entry_pb2
 from tests.support.commands import MachineOnLog, Operations, append, create, delete
-from tests.support.machine.operations import rise
+from tests.support.machine.groups import one
+from tests.support.machine.operations import archive, rise
 
 TOPIC = 1
 
@@ -137,3 +138,16 @@ def test_a_log_of_level_2_keeps_the_state_of_that_level(node):
     assert node.machine.redactions.topics[TOPIC].earlier is None
     node.one(delete(TOPIC))
     assert node.machine.redactions.topics == {}
+
+
+@pytest.mark.parametrize(("level", "is_done"), [(2, False), (NEWEST_LEVEL, True)])
+def test_only_at_level_2_a_clean_undo_delays_a_redaction(node, is_done):
+    compacted = entry_pb2.TopicSettings(cleanup=entry_pb2.CLEANUP_COMPACT)
+    node.one(one(configure_topic={"topic_id": TOPIC, "settings": compacted}))
+    node.one(redact(0, 1))
+    index = node.machine.applied_index
+    node.one(archive(0, 5, 7, redacted_through=index))
+    node.one(archive(index + 1, 9, 8, newest_only=True, redacted_through=index))
+    assert node.machine.archives.topics[TOPIC].before.redacted_through == index
+    node.machine.redactions.log_starts_at(index + 1)
+    assert node.machine.redactions.is_done(TOPIC, index) == is_done
