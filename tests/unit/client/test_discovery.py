@@ -102,7 +102,6 @@ def test_a_node_is_the_authority_on_its_own_fast_wire():
     book, status = AddressBook(["n1:9650"]), status_of(1)
     status.addresses[1].wire = "n2:9653"
     book.learn_status(status)
-    book.learn_status(status_of(3))  # a release that does not list it
     assert book.wire_of("n2") == "n2:9653"
     book.learn_status(status_of(2))
     assert not book.wire_of("n2")

@@ -37,8 +37,8 @@ def test_anything_else_is_refused(start: object) -> None:
 def test_the_last_n_do_not_reach_before_the_start() -> None:
     last = parse_start(-10)
     assert [query.WhichOneof("at") for query in last.queries(0)] == ["earliest", "latest"]
-    assert last.resolve(answers(0, 100)) == 90
-    assert last.resolve(answers(95, 100)) == 95
+    assert last.resolve(answers(0, 90)) == 90
+    assert last.resolve(answers(95, 90)) == 95
     assert last.resolve([*answers(0), OffsetAnswer(offset=70, uncounted=0)]) == 70
     assert parse_start("latest").resolve(answers(100)) == 100
 

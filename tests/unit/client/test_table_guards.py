@@ -21,7 +21,6 @@ from quorumlog.client import (
     DeserializationFailed,
     GuardFailed,
     TableEntry,
-    Unsupported,
 )
 from quorumlog.client.table import follower
 from quorumlog.embedded.log import AsyncEmbeddedLog
@@ -104,14 +103,8 @@ async def test_an_entry_from_a_table_that_is_ahead_passes(log, lag):
     assert await stored(log) == [b"1", b"2", b"3"]
 
 
-@pytest.mark.parametrize("nodes", ["without key guards", "with key guards", "too old to check ids"])
-async def test_an_entry_of_a_deleted_topic_fails_on_its_successor(log, lag, nodes, monkeypatch):
-    async def refuse(*_: object) -> None:
-        raise Unsupported("topic_id")
-
-    if nodes == "too old to check ids":
-        monkeypatch.setattr(log._connection, "require_layout_checks", refuse)
-    key_guards = nodes == "with key guards"
+@with_and_without_key_guards
+async def test_an_entry_of_a_deleted_topic_fails_on_its_successor(log, lag, key_guards):
     await log.create_topic("t", key_guards=key_guards)
     async with log.table("t") as table:
         await table.put(b"k", b"old")

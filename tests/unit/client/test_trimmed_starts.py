@@ -20,7 +20,7 @@ async def log(tmp_path):
         yield opened
 
 
-@pytest.fixture(params=["current node", "node before 0.7.0"])
+@pytest.fixture(params=["current node", "node that does not know the topic yet"])
 def any_node(request, monkeypatch):
     async def no_bounds(*_):
         return {}, NO_TOKEN
