@@ -17,7 +17,7 @@ CODEC_LZ4: Codec
 CODEC_ZSTD: Codec
 
 class BatchHeader(_message.Message):
-    __slots__ = ("encoding", "codec", "count", "span", "first_timestamp_ms", "last_timestamp_ms", "producer_id", "producer_epoch", "sequence", "body_crc32c", "body_size", "offset_deltas", "key_id")
+    __slots__ = ("encoding", "codec", "count", "span", "first_timestamp_ms", "last_timestamp_ms", "producer_id", "producer_epoch", "sequence", "body_crc32c", "body_size", "offset_deltas", "key_id", "has_delays")
     ENCODING_FIELD_NUMBER: _ClassVar[int]
     CODEC_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
@@ -31,6 +31,7 @@ class BatchHeader(_message.Message):
     BODY_SIZE_FIELD_NUMBER: _ClassVar[int]
     OFFSET_DELTAS_FIELD_NUMBER: _ClassVar[int]
     KEY_ID_FIELD_NUMBER: _ClassVar[int]
+    HAS_DELAYS_FIELD_NUMBER: _ClassVar[int]
     encoding: int
     codec: Codec
     count: int
@@ -44,7 +45,8 @@ class BatchHeader(_message.Message):
     body_size: int
     offset_deltas: _containers.RepeatedScalarFieldContainer[int]
     key_id: int
-    def __init__(self, encoding: _Optional[int] = ..., codec: _Optional[_Union[Codec, str]] = ..., count: _Optional[int] = ..., span: _Optional[int] = ..., first_timestamp_ms: _Optional[int] = ..., last_timestamp_ms: _Optional[int] = ..., producer_id: _Optional[int] = ..., producer_epoch: _Optional[int] = ..., sequence: _Optional[int] = ..., body_crc32c: _Optional[int] = ..., body_size: _Optional[int] = ..., offset_deltas: _Optional[_Iterable[int]] = ..., key_id: _Optional[int] = ...) -> None: ...
+    has_delays: bool
+    def __init__(self, encoding: _Optional[int] = ..., codec: _Optional[_Union[Codec, str]] = ..., count: _Optional[int] = ..., span: _Optional[int] = ..., first_timestamp_ms: _Optional[int] = ..., last_timestamp_ms: _Optional[int] = ..., producer_id: _Optional[int] = ..., producer_epoch: _Optional[int] = ..., sequence: _Optional[int] = ..., body_crc32c: _Optional[int] = ..., body_size: _Optional[int] = ..., offset_deltas: _Optional[_Iterable[int]] = ..., key_id: _Optional[int] = ..., has_delays: bool = ...) -> None: ...
 
 class BatchBody(_message.Message):
     __slots__ = ("values", "keys", "timestamp_deltas", "null_values", "null_keys", "headers", "offset_deltas", "parts")

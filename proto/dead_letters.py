@@ -5,7 +5,9 @@ Queues and process() append them to the record's own headers.
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final, NamedTuple
 
 PREFIX: Final = "quorumlog-dead-"
 REASON_HEADER: Final = PREFIX + "reason"
@@ -23,6 +25,24 @@ OLD_NAMES: Final = {
     OFFSET_HEADER: "dead.offset",
     REASON_HEADER: "dead.reason",
 }
+
+
+class Origin(NamedTuple):
+    """The group that made a dead letter, and the position of its record. That is -1 if it had none."""
+
+    group: str
+    topic: str
+    partition: int
+    offset: int
+
+    @classmethod
+    def of(cls, headers: Iterable[tuple[str, bytes]]) -> Origin | None:
+        """Return what a record's last such headers say, or None if it is no dead letter."""
+        values = dict(headers)
+        with suppress(KeyError, ValueError):
+            group, topic = values[GROUP_HEADER].decode(), values[TOPIC_HEADER].decode()
+            return cls(group, topic, int(values[PARTITION_HEADER]), int(values[OFFSET_HEADER]))
+        return None
 
 
 def dead_letter_headers(

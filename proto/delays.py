@@ -1,35 +1,70 @@
-"""Delayed jobs: the hidden topic in which a queue's jobs wait until they are due.
+"""Jobs that wait: their header, and the hidden topics that hold their timers.
 
-A queue with delayed jobs owns the topic `_later.<id of its group>`. Partition 0 holds the jobs that are due.
-Each partition k >= 1 (a *lane*) is a FIFO queue that holds a job for up to 2^(k-1) seconds. The job then
-moves to the lane with the longest wait that fits its remaining delay, until it reaches partition 0.
+A delayed job is a record of its own topic, with the header DELAY_HEADER. The leader reads ahead of each
+queue. For a job that is not due, it appends a *timer* to the hidden topic `_later.<group id>.<topic id>`, and
+lets the queue's offset pass the job. A timer names its job, and has none of its content. Redriven jobs get
+timers too, and so do failed ones if too many wait for a retry.
 
-Each job is stored as its own batch. The batch header encodes the remaining delay as the difference between
-its first and last timestamp fields.
+The partitions of the hidden topic are *lanes*. Lane k >= 1 is a FIFO queue that holds a timer for up to
+2^(k-1) seconds. The timer then moves to the lane with the longest wait that fits its remaining delay. Lane 0
+holds due timers, while their queue has enough to do. A batch's header has its longest remaining delay, as the
+difference between its first and last timestamp fields.
+
+Below feature level 8, and from clients of 0.8.0, the job itself goes through such lanes, in the topic
+`_later.<group id>`. Workers then read it from lane 0, and TOPIC_HEADER names its topic.
 """
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Iterable
+from typing import Final, NamedTuple
 
 LANES: Final = 17
 PARTITIONS: Final = LANES + 1
 READY: Final = 0
 PREFIX: Final = "_later."
-TOPIC_HEADER: Final = "quorumlog-topic"  # the topic that the job was sent to
+MAX_DELAY_MS: Final = 365 * 86_400_000
+DELAY_HEADER: Final = "quorumlog-delay"
+TOPIC_HEADER: Final = "quorumlog-topic"
 EXPIRES_HEADER: Final = "quorumlog-expires"  # milliseconds since 1970; the job expires at that time
 
 
+class Delay(NamedTuple):
+    """The content of DELAY_HEADER: its fields as text, separated by spaces."""
+
+    delay_ms: int  # from the record's append
+    topic: str  # so the header has no effect when a program forwards it to another topic
+    queue: str = ""  # only this queue gets the job; empty: every queue of the topic
+
+    @property
+    def header(self) -> tuple[str, bytes]:
+        return DELAY_HEADER, f"{self.delay_ms} {self.topic} {self.queue}".encode()
+
+    @classmethod
+    def of(cls, headers: Iterable[tuple[str, bytes]], topic: str) -> Delay | None:
+        """Return the delay of a record in `topic`, if it has one. The last header counts."""
+        value = dict(headers).get(DELAY_HEADER) or b""
+        match value.decode(errors="replace").split(" ", 2):
+            case [number, name, queue] if name == topic and number.isdecimal() and len(number) < 20:
+                return cls(min(int(number), MAX_DELAY_MS), name, queue)
+        return None
+
+
 def topic_of(group_id: int) -> str:
-    """Return the name of the internal topic that holds a queue's delayed jobs."""
+    """Return the name of the hidden topic that holds a queue's delayed jobs below feature level 8."""
     return f"{PREFIX}{group_id}"
 
 
+def timer_topic_of(group_id: int, topic_id: int) -> str:
+    """Return the name of the hidden topic that holds a queue's timers for one topic."""
+    return f"{PREFIX}{group_id}.{topic_id}"
+
+
 def lane_of(wait_ms: int) -> int:
-    """Return the partition of the delayed-jobs topic in which to store a job that is due in `wait_ms`."""
+    """Return the lane for a timer that is due in `wait_ms`."""
     return READY if wait_ms <= 0 else min(max(wait_ms // 1000, 1).bit_length(), LANES)
 
 
 def stay_ms(lane: int, wait_ms: int) -> int:
-    """Return how long a job that is due in `wait_ms` stays in partition `lane` of the delayed-jobs topic."""
-    return min(wait_ms, 1000 << (lane - 1))
+    """Return how long a timer that is due in `wait_ms` stays in a lane."""
+    return 0 if lane == READY else min(wait_ms, 1000 << (lane - 1))

@@ -100,7 +100,7 @@ class Command(_message.Message):
     def __init__(self, operations: _Optional[_Iterable[_Union[Operation, _Mapping]]] = ...) -> None: ...
 
 class Operation(_message.Message):
-    __slots__ = ("append", "create_topic", "delete_topic", "open_producer", "set_sync_policy", "move_log_start", "set_feature_level", "guard", "transaction", "commit_offsets", "settle", "create_group", "join_group", "leave_group", "assign_partitions", "take_partitions", "seek_group", "configure_group", "delete_group", "configure_topic", "add_partitions", "move_starts", "archive_topic", "settle_archive", "redact", "set_quota", "forget_producers", "set_log_limit", "add_grant", "remove_grant", "set_role", "use_key", "set_user", "sync_group", "init_transactions", "add_to_transaction", "stage_offsets", "end_transaction", "abort_transaction", "set_bucket", "consumer_heartbeat")
+    __slots__ = ("append", "create_topic", "delete_topic", "open_producer", "set_sync_policy", "move_log_start", "set_feature_level", "guard", "transaction", "commit_offsets", "settle", "create_group", "join_group", "leave_group", "assign_partitions", "take_partitions", "seek_group", "configure_group", "delete_group", "configure_topic", "add_partitions", "move_starts", "archive_topic", "settle_archive", "redact", "set_quota", "forget_producers", "set_log_limit", "add_grant", "remove_grant", "set_role", "use_key", "set_user", "sync_group", "init_transactions", "add_to_transaction", "stage_offsets", "end_transaction", "abort_transaction", "set_bucket", "consumer_heartbeat", "move_jobs")
     APPEND_FIELD_NUMBER: _ClassVar[int]
     CREATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
     DELETE_TOPIC_FIELD_NUMBER: _ClassVar[int]
@@ -142,6 +142,7 @@ class Operation(_message.Message):
     ABORT_TRANSACTION_FIELD_NUMBER: _ClassVar[int]
     SET_BUCKET_FIELD_NUMBER: _ClassVar[int]
     CONSUMER_HEARTBEAT_FIELD_NUMBER: _ClassVar[int]
+    MOVE_JOBS_FIELD_NUMBER: _ClassVar[int]
     append: Append
     create_topic: CreateTopic
     delete_topic: DeleteTopic
@@ -183,7 +184,8 @@ class Operation(_message.Message):
     abort_transaction: AbortTransaction
     set_bucket: SetBucket
     consumer_heartbeat: ConsumerHeartbeat
-    def __init__(self, append: _Optional[_Union[Append, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopic, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopic, _Mapping]] = ..., open_producer: _Optional[_Union[OpenProducer, _Mapping]] = ..., set_sync_policy: _Optional[_Union[SetSyncPolicy, _Mapping]] = ..., move_log_start: _Optional[_Union[MoveLogStart, _Mapping]] = ..., set_feature_level: _Optional[_Union[SetFeatureLevel, _Mapping]] = ..., guard: _Optional[_Union[Guard, _Mapping]] = ..., transaction: _Optional[_Union[Transaction, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsets, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., create_group: _Optional[_Union[CreateGroup, _Mapping]] = ..., join_group: _Optional[_Union[JoinGroup, _Mapping]] = ..., leave_group: _Optional[_Union[LeaveGroup, _Mapping]] = ..., assign_partitions: _Optional[_Union[AssignPartitions, _Mapping]] = ..., take_partitions: _Optional[_Union[TakePartitions, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroup, _Mapping]] = ..., configure_group: _Optional[_Union[ConfigureGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., configure_topic: _Optional[_Union[ConfigureTopic, _Mapping]] = ..., add_partitions: _Optional[_Union[AddPartitions, _Mapping]] = ..., move_starts: _Optional[_Union[MoveStarts, _Mapping]] = ..., archive_topic: _Optional[_Union[ArchiveTopic, _Mapping]] = ..., settle_archive: _Optional[_Union[SettleArchive, _Mapping]] = ..., redact: _Optional[_Union[Redact, _Mapping]] = ..., set_quota: _Optional[_Union[SetQuota, _Mapping]] = ..., forget_producers: _Optional[_Union[ForgetProducers, _Mapping]] = ..., set_log_limit: _Optional[_Union[SetLogLimit, _Mapping]] = ..., add_grant: _Optional[_Union[Grant, _Mapping]] = ..., remove_grant: _Optional[_Union[RemoveGrant, _Mapping]] = ..., set_role: _Optional[_Union[NamedRole, _Mapping]] = ..., use_key: _Optional[_Union[UseKey, _Mapping]] = ..., set_user: _Optional[_Union[User, _Mapping]] = ..., sync_group: _Optional[_Union[SyncGroup, _Mapping]] = ..., init_transactions: _Optional[_Union[InitTransactions, _Mapping]] = ..., add_to_transaction: _Optional[_Union[AddToTransaction, _Mapping]] = ..., stage_offsets: _Optional[_Union[StageOffsets, _Mapping]] = ..., end_transaction: _Optional[_Union[EndTransaction, _Mapping]] = ..., abort_transaction: _Optional[_Union[AbortTransaction, _Mapping]] = ..., set_bucket: _Optional[_Union[SetBucket, _Mapping]] = ..., consumer_heartbeat: _Optional[_Union[ConsumerHeartbeat, _Mapping]] = ...) -> None: ...
+    move_jobs: MoveJobs
+    def __init__(self, append: _Optional[_Union[Append, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopic, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopic, _Mapping]] = ..., open_producer: _Optional[_Union[OpenProducer, _Mapping]] = ..., set_sync_policy: _Optional[_Union[SetSyncPolicy, _Mapping]] = ..., move_log_start: _Optional[_Union[MoveLogStart, _Mapping]] = ..., set_feature_level: _Optional[_Union[SetFeatureLevel, _Mapping]] = ..., guard: _Optional[_Union[Guard, _Mapping]] = ..., transaction: _Optional[_Union[Transaction, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsets, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., create_group: _Optional[_Union[CreateGroup, _Mapping]] = ..., join_group: _Optional[_Union[JoinGroup, _Mapping]] = ..., leave_group: _Optional[_Union[LeaveGroup, _Mapping]] = ..., assign_partitions: _Optional[_Union[AssignPartitions, _Mapping]] = ..., take_partitions: _Optional[_Union[TakePartitions, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroup, _Mapping]] = ..., configure_group: _Optional[_Union[ConfigureGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., configure_topic: _Optional[_Union[ConfigureTopic, _Mapping]] = ..., add_partitions: _Optional[_Union[AddPartitions, _Mapping]] = ..., move_starts: _Optional[_Union[MoveStarts, _Mapping]] = ..., archive_topic: _Optional[_Union[ArchiveTopic, _Mapping]] = ..., settle_archive: _Optional[_Union[SettleArchive, _Mapping]] = ..., redact: _Optional[_Union[Redact, _Mapping]] = ..., set_quota: _Optional[_Union[SetQuota, _Mapping]] = ..., forget_producers: _Optional[_Union[ForgetProducers, _Mapping]] = ..., set_log_limit: _Optional[_Union[SetLogLimit, _Mapping]] = ..., add_grant: _Optional[_Union[Grant, _Mapping]] = ..., remove_grant: _Optional[_Union[RemoveGrant, _Mapping]] = ..., set_role: _Optional[_Union[NamedRole, _Mapping]] = ..., use_key: _Optional[_Union[UseKey, _Mapping]] = ..., set_user: _Optional[_Union[User, _Mapping]] = ..., sync_group: _Optional[_Union[SyncGroup, _Mapping]] = ..., init_transactions: _Optional[_Union[InitTransactions, _Mapping]] = ..., add_to_transaction: _Optional[_Union[AddToTransaction, _Mapping]] = ..., stage_offsets: _Optional[_Union[StageOffsets, _Mapping]] = ..., end_transaction: _Optional[_Union[EndTransaction, _Mapping]] = ..., abort_transaction: _Optional[_Union[AbortTransaction, _Mapping]] = ..., set_bucket: _Optional[_Union[SetBucket, _Mapping]] = ..., consumer_heartbeat: _Optional[_Union[ConsumerHeartbeat, _Mapping]] = ..., move_jobs: _Optional[_Union[MoveJobs, _Mapping]] = ...) -> None: ...
 
 class Append(_message.Message):
     __slots__ = ("topic_id", "partition", "batch", "key_hashes", "transactional_id")
@@ -786,6 +788,58 @@ class Settle(_message.Message):
     reason: str
     def __init__(self, group_id: _Optional[int] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., granted_at: _Optional[int] = ..., first: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ..., failed: _Optional[_Iterable[_Union[FailedRecord, _Mapping]]] = ..., require_open: bool = ..., given_up: _Optional[_Union[GivenUp, str]] = ..., reason: _Optional[str] = ...) -> None: ...
 
+class MoveJobs(_message.Message):
+    __slots__ = ("group_id", "topic_id", "begins", "lane", "read_from", "read_until", "partitions", "redriven")
+    GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    BEGINS_FIELD_NUMBER: _ClassVar[int]
+    LANE_FIELD_NUMBER: _ClassVar[int]
+    READ_FROM_FIELD_NUMBER: _ClassVar[int]
+    READ_UNTIL_FIELD_NUMBER: _ClassVar[int]
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    REDRIVEN_FIELD_NUMBER: _ClassVar[int]
+    group_id: int
+    topic_id: int
+    begins: bool
+    lane: int
+    read_from: int
+    read_until: int
+    partitions: _containers.RepeatedCompositeFieldContainer[MovedJobs]
+    redriven: int
+    def __init__(self, group_id: _Optional[int] = ..., topic_id: _Optional[int] = ..., begins: bool = ..., lane: _Optional[int] = ..., read_from: _Optional[int] = ..., read_until: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[MovedJobs, _Mapping]]] = ..., redriven: _Optional[int] = ...) -> None: ...
+
+class MovedJobs(_message.Message):
+    __slots__ = ("partition", "granted_at", "parked", "redriven", "lowest", "due", "ended", "cancelled", "cancelled_timers")
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    GRANTED_AT_FIELD_NUMBER: _ClassVar[int]
+    PARKED_FIELD_NUMBER: _ClassVar[int]
+    REDRIVEN_FIELD_NUMBER: _ClassVar[int]
+    LOWEST_FIELD_NUMBER: _ClassVar[int]
+    DUE_FIELD_NUMBER: _ClassVar[int]
+    ENDED_FIELD_NUMBER: _ClassVar[int]
+    CANCELLED_FIELD_NUMBER: _ClassVar[int]
+    CANCELLED_TIMERS_FIELD_NUMBER: _ClassVar[int]
+    partition: int
+    granted_at: int
+    parked: _containers.RepeatedScalarFieldContainer[int]
+    redriven: int
+    lowest: int
+    due: _containers.RepeatedScalarFieldContainer[int]
+    ended: _containers.RepeatedCompositeFieldContainer[EndedTimer]
+    cancelled: _containers.RepeatedScalarFieldContainer[int]
+    cancelled_timers: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, partition: _Optional[int] = ..., granted_at: _Optional[int] = ..., parked: _Optional[_Iterable[int]] = ..., redriven: _Optional[int] = ..., lowest: _Optional[int] = ..., due: _Optional[_Iterable[int]] = ..., ended: _Optional[_Iterable[_Union[EndedTimer, _Mapping]]] = ..., cancelled: _Optional[_Iterable[int]] = ..., cancelled_timers: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class EndedTimer(_message.Message):
+    __slots__ = ("offset", "attempts", "ready_ms")
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+    READY_MS_FIELD_NUMBER: _ClassVar[int]
+    offset: int
+    attempts: int
+    ready_ms: int
+    def __init__(self, offset: _Optional[int] = ..., attempts: _Optional[int] = ..., ready_ms: _Optional[int] = ...) -> None: ...
+
 class FailedRecord(_message.Message):
     __slots__ = ("offset", "attempts", "delay_ms", "since_ms")
     OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -1115,7 +1169,14 @@ class ClockStep(_message.Message):
     def __init__(self, time_ms: _Optional[int] = ..., size_ms: _Optional[int] = ...) -> None: ...
 
 class TopicState(_message.Message):
-    __slots__ = ("topic_id", "name", "partitions", "created_ms", "settings", "thinned_at", "compacted_at", "restores", "written_at", "has_transactions", "has_grown")
+    __slots__ = ("topic_id", "name", "partitions", "created_ms", "settings", "thinned_at", "compacted_at", "restores", "written_at", "has_transactions", "has_grown", "delayed_ends")
+    class DelayedEndsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: int
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[int] = ...) -> None: ...
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
@@ -1127,6 +1188,7 @@ class TopicState(_message.Message):
     WRITTEN_AT_FIELD_NUMBER: _ClassVar[int]
     HAS_TRANSACTIONS_FIELD_NUMBER: _ClassVar[int]
     HAS_GROWN_FIELD_NUMBER: _ClassVar[int]
+    DELAYED_ENDS_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     name: str
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionState]
@@ -1138,7 +1200,8 @@ class TopicState(_message.Message):
     written_at: int
     has_transactions: bool
     has_grown: bool
-    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionState, _Mapping]]] = ..., created_ms: _Optional[int] = ..., settings: _Optional[_Union[TopicSettings, _Mapping]] = ..., thinned_at: _Optional[int] = ..., compacted_at: _Optional[int] = ..., restores: _Optional[_Iterable[_Union[RestoredEnds, _Mapping]]] = ..., written_at: _Optional[int] = ..., has_transactions: bool = ..., has_grown: bool = ...) -> None: ...
+    delayed_ends: _containers.ScalarMap[int, int]
+    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionState, _Mapping]]] = ..., created_ms: _Optional[int] = ..., settings: _Optional[_Union[TopicSettings, _Mapping]] = ..., thinned_at: _Optional[int] = ..., compacted_at: _Optional[int] = ..., restores: _Optional[_Iterable[_Union[RestoredEnds, _Mapping]]] = ..., written_at: _Optional[int] = ..., has_transactions: bool = ..., has_grown: bool = ..., delayed_ends: _Optional[_Mapping[int, int]] = ...) -> None: ...
 
 class RestoredEnds(_message.Message):
     __slots__ = ("raft_index", "ends")
@@ -1477,7 +1540,7 @@ class GroupMember(_message.Message):
     def __init__(self, member_id: _Optional[int] = ..., uuid: _Optional[bytes] = ..., instance_id: _Optional[str] = ..., client_id: _Optional[str] = ..., identity: _Optional[str] = ..., host: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., globs: _Optional[_Iterable[str]] = ..., lease_ms: _Optional[int] = ..., joined_ms: _Optional[int] = ..., kafka_id: _Optional[str] = ..., rebalance_ms: _Optional[int] = ..., metadata: _Optional[bytes] = ..., assignment: _Optional[bytes] = ..., matched: _Optional[int] = ..., regex: _Optional[str] = ..., assignor: _Optional[str] = ..., rack: _Optional[str] = ..., epoch: _Optional[int] = ..., previous_epoch: _Optional[int] = ..., announced: _Optional[int] = ..., acknowledged: _Optional[int] = ..., has_deleted: bool = ...) -> None: ...
 
 class GroupPartitions(_message.Message):
-    __slots__ = ("topic_id", "offsets", "commit_ms", "owners", "granted_at", "pending", "metadata", "stopped_at", "settled", "dead", "expired", "leader_epochs", "assignment_epochs", "gap_starts")
+    __slots__ = ("topic_id", "offsets", "commit_ms", "owners", "granted_at", "pending", "metadata", "stopped_at", "settled", "dead", "expired", "leader_epochs", "assignment_epochs", "gap_starts", "timers")
     class MetadataEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1513,6 +1576,7 @@ class GroupPartitions(_message.Message):
     LEADER_EPOCHS_FIELD_NUMBER: _ClassVar[int]
     ASSIGNMENT_EPOCHS_FIELD_NUMBER: _ClassVar[int]
     GAP_STARTS_FIELD_NUMBER: _ClassVar[int]
+    TIMERS_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     offsets: _containers.RepeatedScalarFieldContainer[int]
     commit_ms: _containers.RepeatedScalarFieldContainer[int]
@@ -1527,15 +1591,56 @@ class GroupPartitions(_message.Message):
     leader_epochs: _containers.RepeatedScalarFieldContainer[int]
     assignment_epochs: _containers.RepeatedScalarFieldContainer[int]
     gap_starts: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, topic_id: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., commit_ms: _Optional[_Iterable[int]] = ..., owners: _Optional[_Iterable[int]] = ..., granted_at: _Optional[_Iterable[int]] = ..., pending: _Optional[_Iterable[int]] = ..., metadata: _Optional[_Mapping[int, str]] = ..., stopped_at: _Optional[_Mapping[int, int]] = ..., settled: _Optional[_Mapping[int, SettledRecords]] = ..., dead: _Optional[int] = ..., expired: _Optional[int] = ..., leader_epochs: _Optional[_Iterable[int]] = ..., assignment_epochs: _Optional[_Iterable[int]] = ..., gap_starts: _Optional[_Iterable[int]] = ...) -> None: ...
+    timers: QueueTimers
+    def __init__(self, topic_id: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., commit_ms: _Optional[_Iterable[int]] = ..., owners: _Optional[_Iterable[int]] = ..., granted_at: _Optional[_Iterable[int]] = ..., pending: _Optional[_Iterable[int]] = ..., metadata: _Optional[_Mapping[int, str]] = ..., stopped_at: _Optional[_Mapping[int, int]] = ..., settled: _Optional[_Mapping[int, SettledRecords]] = ..., dead: _Optional[int] = ..., expired: _Optional[int] = ..., leader_epochs: _Optional[_Iterable[int]] = ..., assignment_epochs: _Optional[_Iterable[int]] = ..., gap_starts: _Optional[_Iterable[int]] = ..., timers: _Optional[_Union[QueueTimers, _Mapping]] = ...) -> None: ...
+
+class QueueTimers(_message.Message):
+    __slots__ = ("heads", "marks", "waiting")
+    class WaitingEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: WaitingJobs
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[_Union[WaitingJobs, _Mapping]] = ...) -> None: ...
+    HEADS_FIELD_NUMBER: _ClassVar[int]
+    MARKS_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FIELD_NUMBER: _ClassVar[int]
+    heads: _containers.RepeatedScalarFieldContainer[int]
+    marks: _containers.RepeatedScalarFieldContainer[int]
+    waiting: _containers.MessageMap[int, WaitingJobs]
+    def __init__(self, heads: _Optional[_Iterable[int]] = ..., marks: _Optional[_Iterable[int]] = ..., waiting: _Optional[_Mapping[int, WaitingJobs]] = ...) -> None: ...
+
+class WaitingJobs(_message.Message):
+    __slots__ = ("count", "due", "older_low", "newer_low", "cancelled")
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    DUE_FIELD_NUMBER: _ClassVar[int]
+    OLDER_LOW_FIELD_NUMBER: _ClassVar[int]
+    NEWER_LOW_FIELD_NUMBER: _ClassVar[int]
+    CANCELLED_FIELD_NUMBER: _ClassVar[int]
+    count: int
+    due: int
+    older_low: int
+    newer_low: int
+    cancelled: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, count: _Optional[int] = ..., due: _Optional[int] = ..., older_low: _Optional[int] = ..., newer_low: _Optional[int] = ..., cancelled: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class SettledRecords(_message.Message):
-    __slots__ = ("runs", "failed")
+    __slots__ = ("runs", "failed", "reopened")
+    class ReopenedEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: int
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[int] = ...) -> None: ...
     RUNS_FIELD_NUMBER: _ClassVar[int]
     FAILED_FIELD_NUMBER: _ClassVar[int]
+    REOPENED_FIELD_NUMBER: _ClassVar[int]
     runs: _containers.RepeatedScalarFieldContainer[int]
     failed: _containers.RepeatedCompositeFieldContainer[FailedRecord]
-    def __init__(self, runs: _Optional[_Iterable[int]] = ..., failed: _Optional[_Iterable[_Union[FailedRecord, _Mapping]]] = ...) -> None: ...
+    reopened: _containers.ScalarMap[int, int]
+    def __init__(self, runs: _Optional[_Iterable[int]] = ..., failed: _Optional[_Iterable[_Union[FailedRecord, _Mapping]]] = ..., reopened: _Optional[_Mapping[int, int]] = ...) -> None: ...
 
 class GroupEvent(_message.Message):
     __slots__ = ("time_ms", "stamp", "kind", "member_id", "topic_id", "partition", "partitions", "reason")

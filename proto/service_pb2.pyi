@@ -1656,14 +1656,80 @@ class ConfigureGroupRequest(_message.Message):
     def __init__(self, group: _Optional[str] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ..., dead_letters: _Optional[str] = ..., kind: _Optional[_Union[_entry_pb2.GroupKind, str]] = ...) -> None: ...
 
 class OpenDelaysRequest(_message.Message):
-    __slots__ = ("group", "settings", "dead_letters")
+    __slots__ = ("group", "settings", "dead_letters", "in_own_topic")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
+    IN_OWN_TOPIC_FIELD_NUMBER: _ClassVar[int]
     group: str
     settings: _entry_pb2.GroupSettings
     dead_letters: str
-    def __init__(self, group: _Optional[str] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ..., dead_letters: _Optional[str] = ...) -> None: ...
+    in_own_topic: bool
+    def __init__(self, group: _Optional[str] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ..., dead_letters: _Optional[str] = ..., in_own_topic: bool = ...) -> None: ...
+
+class CancelJobRequest(_message.Message):
+    __slots__ = ("group", "topic", "partition", "offset", "topic_id")
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    group: str
+    topic: str
+    partition: int
+    offset: int
+    topic_id: int
+    def __init__(self, group: _Optional[str] = ..., topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., topic_id: _Optional[int] = ...) -> None: ...
+
+class CancelJobResponse(_message.Message):
+    __slots__ = ("cancelled", "token")
+    CANCELLED_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    cancelled: bool
+    token: bytes
+    def __init__(self, cancelled: bool = ..., token: _Optional[bytes] = ...) -> None: ...
+
+class RedriveRequest(_message.Message):
+    __slots__ = ("group", "key", "position", "rest")
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    REST_FIELD_NUMBER: _ClassVar[int]
+    group: str
+    key: bytes
+    position: JobPosition
+    rest: _containers.RepeatedCompositeFieldContainer[LetterRange]
+    def __init__(self, group: _Optional[str] = ..., key: _Optional[bytes] = ..., position: _Optional[_Union[JobPosition, _Mapping]] = ..., rest: _Optional[_Iterable[_Union[LetterRange, _Mapping]]] = ...) -> None: ...
+
+class JobPosition(_message.Message):
+    __slots__ = ("topic", "partition", "offset")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    partition: int
+    offset: int
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
+
+class LetterRange(_message.Message):
+    __slots__ = ("partition", "first", "end")
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    FIRST_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    partition: int
+    first: int
+    end: int
+    def __init__(self, partition: _Optional[int] = ..., first: _Optional[int] = ..., end: _Optional[int] = ...) -> None: ...
+
+class RedriveResponse(_message.Message):
+    __slots__ = ("count", "rest", "token")
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    REST_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    count: int
+    rest: _containers.RepeatedCompositeFieldContainer[LetterRange]
+    token: bytes
+    def __init__(self, count: _Optional[int] = ..., rest: _Optional[_Iterable[_Union[LetterRange, _Mapping]]] = ..., token: _Optional[bytes] = ...) -> None: ...
 
 class OpenDelaysResponse(_message.Message):
     __slots__ = ("topic", "token", "time_ms")
@@ -1784,7 +1850,7 @@ class GivenUpRecords(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., dead: _Optional[int] = ..., expired: _Optional[int] = ...) -> None: ...
 
 class GroupPartition(_message.Message):
-    __slots__ = ("topic", "partition", "offset", "start", "end", "commit_ms", "member_id", "granted_at", "metadata", "stopped_at", "next_member_id", "done", "failed", "stuck", "waiting_since_ms")
+    __slots__ = ("topic", "partition", "offset", "start", "end", "commit_ms", "member_id", "granted_at", "metadata", "stopped_at", "next_member_id", "done", "failed", "stuck", "waiting_since_ms", "timers", "reopened")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -1800,6 +1866,8 @@ class GroupPartition(_message.Message):
     FAILED_FIELD_NUMBER: _ClassVar[int]
     STUCK_FIELD_NUMBER: _ClassVar[int]
     WAITING_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
+    TIMERS_FIELD_NUMBER: _ClassVar[int]
+    REOPENED_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     offset: int
@@ -1815,7 +1883,9 @@ class GroupPartition(_message.Message):
     failed: int
     stuck: int
     waiting_since_ms: int
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., start: _Optional[int] = ..., end: _Optional[int] = ..., commit_ms: _Optional[int] = ..., member_id: _Optional[int] = ..., granted_at: _Optional[int] = ..., metadata: _Optional[str] = ..., stopped_at: _Optional[int] = ..., next_member_id: _Optional[int] = ..., done: _Optional[int] = ..., failed: _Optional[int] = ..., stuck: _Optional[int] = ..., waiting_since_ms: _Optional[int] = ...) -> None: ...
+    timers: int
+    reopened: int
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., start: _Optional[int] = ..., end: _Optional[int] = ..., commit_ms: _Optional[int] = ..., member_id: _Optional[int] = ..., granted_at: _Optional[int] = ..., metadata: _Optional[str] = ..., stopped_at: _Optional[int] = ..., next_member_id: _Optional[int] = ..., done: _Optional[int] = ..., failed: _Optional[int] = ..., stuck: _Optional[int] = ..., waiting_since_ms: _Optional[int] = ..., timers: _Optional[int] = ..., reopened: _Optional[int] = ...) -> None: ...
 
 class GroupHappening(_message.Message):
     __slots__ = ("time_ms", "kind", "member", "topic", "partition", "partitions", "reason")

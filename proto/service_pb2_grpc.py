@@ -831,6 +831,16 @@ class GroupsStub(object):
                 request_serializer=quorumlog_dot_proto_dot_service__pb2.OpenDelaysRequest.SerializeToString,
                 response_deserializer=quorumlog_dot_proto_dot_service__pb2.OpenDelaysResponse.FromString,
                 _registered_method=True)
+        self.CancelJob = channel.unary_unary(
+                '/quorumlog.v1.Groups/CancelJob',
+                request_serializer=quorumlog_dot_proto_dot_service__pb2.CancelJobRequest.SerializeToString,
+                response_deserializer=quorumlog_dot_proto_dot_service__pb2.CancelJobResponse.FromString,
+                _registered_method=True)
+        self.Redrive = channel.unary_unary(
+                '/quorumlog.v1.Groups/Redrive',
+                request_serializer=quorumlog_dot_proto_dot_service__pb2.RedriveRequest.SerializeToString,
+                response_deserializer=quorumlog_dot_proto_dot_service__pb2.RedriveResponse.FromString,
+                _registered_method=True)
         self.DescribeGroup = channel.unary_unary(
                 '/quorumlog.v1.Groups/DescribeGroup',
                 request_serializer=quorumlog_dot_proto_dot_service__pb2.DescribeGroupRequest.SerializeToString,
@@ -889,7 +899,21 @@ class GroupsServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def OpenDelays(self, request, context):
-        """Returns the topic for a queue's delayed jobs. Creates the queue and the topic if necessary.
+        """Says where to send a queue's delayed jobs. Creates the queue if necessary.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def CancelJob(self, request, context):
+        """Cancels a job that is ready, delayed or running.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Redrive(self, request, context):
+        """Requeues some of a queue's dead letters. Repeat it with the response's `rest` until that is empty.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -946,6 +970,16 @@ def add_GroupsServicer_to_server(servicer, server):
                     servicer.OpenDelays,
                     request_deserializer=quorumlog_dot_proto_dot_service__pb2.OpenDelaysRequest.FromString,
                     response_serializer=quorumlog_dot_proto_dot_service__pb2.OpenDelaysResponse.SerializeToString,
+            ),
+            'CancelJob': grpc.unary_unary_rpc_method_handler(
+                    servicer.CancelJob,
+                    request_deserializer=quorumlog_dot_proto_dot_service__pb2.CancelJobRequest.FromString,
+                    response_serializer=quorumlog_dot_proto_dot_service__pb2.CancelJobResponse.SerializeToString,
+            ),
+            'Redrive': grpc.unary_unary_rpc_method_handler(
+                    servicer.Redrive,
+                    request_deserializer=quorumlog_dot_proto_dot_service__pb2.RedriveRequest.FromString,
+                    response_serializer=quorumlog_dot_proto_dot_service__pb2.RedriveResponse.SerializeToString,
             ),
             'DescribeGroup': grpc.unary_unary_rpc_method_handler(
                     servicer.DescribeGroup,
@@ -1147,6 +1181,60 @@ class Groups(object):
             '/quorumlog.v1.Groups/OpenDelays',
             quorumlog_dot_proto_dot_service__pb2.OpenDelaysRequest.SerializeToString,
             quorumlog_dot_proto_dot_service__pb2.OpenDelaysResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CancelJob(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/quorumlog.v1.Groups/CancelJob',
+            quorumlog_dot_proto_dot_service__pb2.CancelJobRequest.SerializeToString,
+            quorumlog_dot_proto_dot_service__pb2.CancelJobResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Redrive(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/quorumlog.v1.Groups/Redrive',
+            quorumlog_dot_proto_dot_service__pb2.RedriveRequest.SerializeToString,
+            quorumlog_dot_proto_dot_service__pb2.RedriveResponse.FromString,
             options,
             channel_credentials,
             insecure,

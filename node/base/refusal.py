@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.result import Refused
+from quorumlog.proto.features import Feature, upgrade_advice
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.release import why_too_old
 
@@ -29,3 +31,9 @@ def check_release(release: str) -> None:
 
 def shutting_down() -> Refusal:
     return Refusal(Reason.SHUTTING_DOWN, "this node is shutting down; retry on another node")
+
+
+def require(machine: LogMachine, feature: Feature, what: str) -> None:
+    """Refuse `what`, with the advice to upgrade, if the log's feature level lacks the feature."""
+    if 0 < machine.feature_level < feature.level:
+        raise Refusal(Reason.UNSUPPORTED, upgrade_advice(what, feature.level, machine.feature_level))

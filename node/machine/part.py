@@ -131,6 +131,9 @@ class Part:
     def advance_starts(self, topic_ids: Collection[int], context: Context) -> None:
         """React to a trim of these topics: discard any state that refers to their deleted records."""
 
+    def begin_delays(self, topic_id: int) -> None:
+        """Handle the first delayed job of a topic."""
+
     def count_archived(self, records: int) -> None:
         """Count the records that the cleaner has written into archive files."""
 

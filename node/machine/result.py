@@ -210,6 +210,11 @@ class RecordsSettled:
 
 
 @dataclass(frozen=True, slots=True)
+class JobsMoved:
+    """Jobs of a queue have got timers, were reopened, or were cancelled."""
+
+
+@dataclass(frozen=True, slots=True)
 class LevelSet:
     """The feature level was set, so later entries may use its features."""
 
@@ -295,5 +300,6 @@ OperationResult: TypeAlias = (
     | OffsetsCommitted
     | GroupSought
     | RecordsSettled
+    | JobsMoved
 )
 CommandResult: TypeAlias = tuple[OperationResult, ...] | Refused

@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 
 from quorumlog.node.base.conversion_budget import Permit
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.reserved_topics import is_user_topic, queue_id_of
+from quorumlog.node.base.reserved_topics import is_user_topic, queue_id_of, timed_topic_id
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.machine import LogMachine
@@ -144,7 +144,9 @@ def sees_all_topics(caller: Caller) -> bool:
 
 
 def require_changeable(caller: Caller, machine: LogMachine, topic: str) -> None:
-    """Raise Refusal if `topic` is the audit topic, which no client may write to or change."""
+    """Raise Refusal if `topic` is the audit topic or holds timers. No client may write to those."""
+    if topic.startswith(PREFIX) and (found := machine.topics.named(topic)) and timed_topic_id(found):
+        raise Refusal(Reason.BAD_NAME, f"topic name: {PREFIX}* is reserved for the delayed jobs of queues")
     if topic != AUDIT_TOPIC:
         return
     if is_user_topic(machine.topics.named(topic)):

@@ -714,12 +714,17 @@ class Transaction(Surface, Generic[K, V]):
         headers: HeadersArgument = None,
         partition: int | None = None,
         timestamp_ms: Timestamp | None = None,
+        *,
+        delay: str | dt.timedelta | None = None,
+        at: dt.datetime | None = None,
     ) -> None:
-        """Add a record to the transaction. The arguments are those of a producer's send().
+        """Add a record to the transaction. The first arguments are those of a producer's send().
+
+        `delay`, `at`: every queue of the topic delivers the record only then, as with a queue's send().
 
         Raises RecordTooLarge, TransactionTooLarge, WrongType or InvalidRequest.
         """
-        self._transaction.send(topic, value, key, headers, partition, timestamp_ms)
+        self._transaction.send(topic, value, key, headers, partition, timestamp_ms, delay=delay, at=at)
 
     def expect_end(self, topic: str, partition: int, offset: int) -> None:
         """Commit only if the partition's end offset is still `offset`.
@@ -958,7 +963,7 @@ class Job(Surface, Generic[K, V]):
 
     @property
     def topic(self) -> str:
-        """The topic that the job was sent to, even if the job was delayed in an internal topic."""
+        """The topic that the job was sent to."""
         return self._job.topic
 
     @property
@@ -1096,18 +1101,21 @@ class Queue(Surface, Generic[K, V]):
         delay: str | dt.timedelta | None = None,
         at: dt.datetime | None = None,
         expires: str | dt.timedelta | None = None,
+        *,
+        topic: str | None = None,
     ) -> RecordMetadata:
         """Enqueue a job, and wait until the cluster has acknowledged the write. Key and value are bytes.
 
-        An immediate job is written to the queue's topic; a delayed job is visible only to this queue. To send
-        without consuming, do not enter the queue's `with` block.
+        The job is a record of the queue's topic. Other queues of that topic get it too, unless it is delayed.
+        To send without consuming, do not enter the queue's `with` block.
 
         `delay`, `at`: deliver the job after a duration ("10m" or a timedelta, at most a year), or at a time
         by this machine's clock. Delivery can be up to 2 s late.
         `expires`: a duration after which the job is no longer delivered.
+        `topic`: one of the queue's topics, if it has several or a pattern.
         """
         return self._thread.run(
-            self._queue.send(value, key, headers, delay, at, expires), _writes(self._queue)
+            self._queue.send(value, key, headers, delay, at, expires, topic=topic), _writes(self._queue)
         )
 
     def close(self) -> None:
@@ -1807,13 +1815,34 @@ class Client(Surface):
             ),
         )
 
-    def redrive_group(self, name: str) -> int:
-        """Requeue each of a queue's dead letters exactly once, as a new job, and return their number.
+    def cancel_job(
+        self, group: str, topic: str, partition: int, offset: int, *, topic_id: int | None = None
+    ) -> bool:
+        """Cancel a queue's job at the position that send() returned, whether it is ready, delayed or running.
 
-        Other consumers of the original topic do not see these jobs. Dead letters that arrive during the call
-        are not requeued. Raises UnknownGroup.
+        Returns False if it was already completed or cancelled, perhaps by a retry of this call. The record
+        stays in its topic, for other queues. Raises UnknownGroup, UnknownTopic, InvalidRequest.
+
+        `topic_id`: raise TopicReplaced if the topic has been recreated since it had this id.
         """
-        return self._thread.run(self._client.redrive_group(name), _writes(self._client))
+        return self._thread.run(
+            self._client.cancel_job(group, topic, partition, offset, topic_id=topic_id), _write(self._client)
+        )
+
+    def redrive_group(
+        self, name: str, *, key: bytes | None = None, position: tuple[str, int, int] | None = None
+    ) -> int:
+        """Requeue each of a queue's dead letters exactly once, and return their number.
+
+        Each job starts again at its first attempt, for this queue only. Dead letters that arrive during the
+        call are not requeued. Raises UnknownGroup.
+
+        `key`: only those with this key.
+        `position`: only the dead letter at this (topic, partition, offset), or that of the job there.
+        """
+        return self._thread.run(
+            self._client.redrive_group(name, key=key, position=position), _writes(self._client)
+        )
 
     def table(
         self,

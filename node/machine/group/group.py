@@ -283,6 +283,8 @@ class Group:
             return [lag if stored else 0 for lag, stored in zip(lags, ownership.offsets, strict=True)]
         for number, settled in ownership.settled.items():
             lags[number] -= settled.done_count
+        for number, waiting in ownership.timers.waiting.items() if ownership.timers is not None else ():
+            lags[number] += waiting.due
         return lags
 
     def bump_epoch(self, context: Context | TopicChange, changes: int = 1) -> None:

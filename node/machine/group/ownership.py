@@ -7,9 +7,11 @@ from collections.abc import Iterator
 from typing import Final
 
 from quorumlog.node.machine.group.settled import Settled
+from quorumlog.node.machine.group.timers import Timers, Waiting
 from quorumlog.proto import entry_pb2
 
 NO_ONE: Final = 2**64 - 1  # pending owner of a partition that its owner must release
+_NOBODY: Final = Waiting()
 _COLUMNS: Final = ("offsets", "commit_ms", "owners", "granted_at", "pending")
 
 
@@ -36,6 +38,7 @@ class Ownership:
         "metadata",
         "settled",
         "stopped_at",
+        "timers",
     )
 
     offsets: array[int]
@@ -56,6 +59,7 @@ class Ownership:
         self.settled: dict[int, Settled] = {}  # of a queue, by partition; empty ones are left out
         self.dead = 0  # a queue's records that were given up
         self.expired = 0
+        self.timers: Timers | None = None  # of a queue, from its first timer on
 
     def __len__(self) -> int:
         return len(self.owners)
@@ -73,6 +77,28 @@ class Ownership:
         """Return the offset at which the group resumes, or None."""
         stored = self.offsets[partition]
         return stored - 1 if stored else None
+
+    def is_open(self, partition: int, offset: int) -> bool:
+        """Return whether a queue's job is neither completed nor waiting for a timer."""
+        committed, settled = self.offset(partition) or 0, self.settled.get(partition)
+        return offset >= committed if settled is None else settled.is_open(offset, committed)
+
+    def keep(self, partition: int, settled: Settled) -> None:
+        """Store a partition's job outcomes, unless there are none."""
+        if settled:
+            self.settled[partition] = settled
+        else:
+            self.settled.pop(partition, None)
+
+    def waiting(self, partition: int) -> Waiting:
+        """Return a partition's jobs that have a timer. Do not change the result."""
+        return _NOBODY if self.timers is None else self.timers.waiting.get(partition, _NOBODY)
+
+    def forget_jobs(self, partition: int) -> None:
+        """After a seek, forget the outcomes of a queue's jobs. Their timers are dropped when they move."""
+        self.settled.pop(partition, None)
+        if self.timers is not None:
+            self.timers.waiting.pop(partition, None)
 
     def leader_epoch(self, partition: int) -> int:
         """Return the leader epoch that was committed with the offset, or -1."""
@@ -133,6 +159,7 @@ class Ownership:
         copied.assignment_epochs = self.assignment_epochs[:]
         copied.gap_starts = self.gap_starts[:]
         copied.dead, copied.expired = self.dead, self.expired
+        copied.timers = self.timers and self.timers.copy()
         return copied
 
     def to_state(self, topic_id: int) -> entry_pb2.GroupPartitions:
@@ -151,6 +178,7 @@ class Ownership:
             gap_starts=self.gap_starts.tolist(),
             dead=self.dead,
             expired=self.expired,
+            timers=self.timers and self.timers.to_state(),
             **columns,
         )
 
@@ -169,4 +197,5 @@ class Ownership:
         made.assignment_epochs = array("I", state.assignment_epochs)
         made.gap_starts = array("Q", state.gap_starts)
         made.dead, made.expired = state.dead, state.expired
+        made.timers = Timers.of(state.timers) if state.HasField("timers") else None
         return made

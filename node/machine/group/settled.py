@@ -23,10 +23,11 @@ class Failure(NamedTuple):
 class Settled:
     """The jobs of one partition that are done or have failed, beyond the queue's committed offset.
 
-    Done jobs are stored as *runs*: sorted, non-adjacent offset ranges. No job is both done and failed.
+    Done jobs are stored as *runs*: sorted, non-adjacent offset ranges. No job is both done and failed. A job
+    in `reopened` is open, even within a run or before the committed offset, because its timer has ended.
     """
 
-    __slots__ = ("_ends", "_firsts", "failed")
+    __slots__ = ("_ends", "_firsts", "failed", "reopened")
 
     def __init__(self, runs: Iterable[Run] = (), failed: Iterable[tuple[int, Failure]] = ()) -> None:
         self._firsts: list[int] = []
@@ -35,10 +36,11 @@ class Settled:
             self._firsts.append(first)
             self._ends.append(end)
         self.failed: dict[int, Failure] = dict(failed)
+        self.reopened: dict[int, int] = {}  # by offset: the time from which its age counts; 0: its append
 
     def __len__(self) -> int:
-        """Return the number of ranges of completed jobs plus the number of failed jobs."""
-        return len(self._firsts) + len(self.failed)
+        """Return the number of ranges of completed jobs plus the number of failed and reopened jobs."""
+        return len(self._firsts) + len(self.failed) + len(self.reopened)
 
     @property
     def runs(self) -> Iterator[Run]:
@@ -47,7 +49,17 @@ class Settled:
 
     @property
     def done_count(self) -> int:
-        return sum(self._ends) - sum(self._firsts)
+        """The completed jobs after the committed offset, less all reopened ones. It can be negative."""
+        return sum(self._ends) - sum(self._firsts) - len(self.reopened)
+
+    @property
+    def last_end(self) -> int:
+        """The end of the last run; 0 if there is none."""
+        return self._ends[-1] if self._ends else 0
+
+    def is_open(self, offset: int, committed: int) -> bool:
+        """Return whether a job has yet to be completed, given the queue's committed offset."""
+        return offset in self.reopened or (offset >= committed and not self.is_done(offset))
 
     def count_below(self, offset: int) -> int:
         """Return how many of the jobs that were completed out of order lie before this offset."""
@@ -81,6 +93,23 @@ class Settled:
         self._ends[low:high] = [end]
         self._forget_failures(*run)
 
+    def complete(self, committed: int, runs: Iterable[Run]) -> int:
+        """Mark the jobs in these ranges as completed, and return the queue's new committed offset."""
+        for first, end in runs:
+            if self.reopened:
+                self.close(first, end)
+            if end > committed:
+                self.add((max(first, committed), end))
+        return self.advance(committed)
+
+    def close(self, first: int, end: int) -> None:
+        """Forget the reopened jobs in an offset range."""
+        for offset in (
+            [first] if end == first + 1 else [each for each in self.reopened if first <= each < end]
+        ):
+            if self.reopened.pop(offset, None) is not None:
+                self.failed.pop(offset, None)
+
     def advance(self, offset: int) -> int:
         """Advance a queue's committed offset past consecutive completed jobs, and return the new offset."""
         reached = self.done_until(offset)
@@ -93,19 +122,23 @@ class Settled:
         self._forget_failures(0, start)
         return self.advance(start)
 
-    def fail(self, offset: int, failure: Failure) -> None:
+    def fail(self, offset: int, failure: Failure, committed: int = 0) -> None:
         """Record a job's failed attempt, unless the job is completed or the attempt is out of sequence."""
         known = self.failed.get(offset)
-        if not self.is_done(offset) and failure.attempts == (known.attempts if known else 0) + 1:
+        if self.is_open(offset, committed) and failure.attempts == (known.attempts if known else 0) + 1:
             self.failed[offset] = failure
 
     def copy(self) -> Settled:
-        return Settled(self.runs, self.failed.items())
+        copied = Settled(self.runs, self.failed.items())
+        copied.reopened = dict(self.reopened)
+        return copied
 
     def to_state(self, offset: int) -> entry_pb2.SettledRecords:
         """Encode the completed and failed jobs for a snapshot, relative to the committed offset `offset`."""
         return entry_pb2.SettledRecords(
-            runs=lengths_of(offset, self.runs), failed=failed_records(self.failed.items())
+            runs=lengths_of(offset, self.runs),
+            failed=failed_records(self.failed.items()),
+            reopened=self.reopened,
         )
 
     @classmethod
@@ -114,7 +147,9 @@ class Settled:
         failed = [
             (each.offset, Failure(each.attempts, each.delay_ms, each.since_ms)) for each in state.failed
         ]
-        return cls(runs_of(offset, [0, *state.runs]), failed)
+        made = cls(runs_of(offset, [0, *state.runs]), failed)
+        made.reopened = dict(state.reopened)
+        return made
 
     def _forget_failures(self, first: int, end: int) -> None:
         if end - first < len(self.failed):

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final, Protocol
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.reserved_topics import queue_id_of
+from quorumlog.node.base.reserved_topics import queue_id_of, timed_topic_id
 from quorumlog.node.base.signal import Signal
 from quorumlog.node.base.yield_budget import paced, yield_now
 from quorumlog.node.machine.group.group import Group, Member
@@ -205,10 +205,12 @@ class GroupManager:
             logger.exception("failed to delete expired %s", what)
 
     async def _delete_lanes(self) -> None:
-        """Delete the topics of delayed jobs whose queue is gone."""
+        """Delete the hidden topics whose queue is gone, or whose timers are for a deleted topic."""
         for topic in list(self._machine.topics):
-            queue_id = queue_id_of(topic)
-            if queue_id is not None and isinstance(self._machine.groups.find(queue_id), Refused):
+            if (queue_id := queue_id_of(topic)) is None:
+                continue
+            is_orphan = self._machine.topics.with_id(timed_topic_id(topic) or topic.topic_id) is None
+            if is_orphan or isinstance(self._machine.groups.find(queue_id), Refused):
                 deletion = entry_pb2.DeleteTopic(topic_id=topic.topic_id)
                 with contextlib.suppress(Refusal, RaftError):  # retried at the next check
                     await propose_one(

@@ -340,8 +340,11 @@ def _describe_offset(described: service_pb2.GroupPartition, ownership: Ownership
         described.stopped_at = ownership.stopped_at[partition]
     if ownership.pending[partition] != NO_ONE:
         described.next_member_id = ownership.pending[partition]
+    waiting = ownership.waiting(partition)
+    described.timers, described.reopened = waiting.count - waiting.due, waiting.due
     if settled := ownership.settled.get(partition):
-        described.done, described.failed = settled.done_count, len(settled.failed)
+        described.reopened += len(settled.reopened)
+        described.done, described.failed = settled.done_count + len(settled.reopened), len(settled.failed)
         described.stuck = sum(failure.attempts >= max_attempts for failure in settled.failed.values())
 
 

@@ -71,11 +71,13 @@ class GroupPartition:
     stuck: int = 0  #: How many of those have used all attempts, in a queue without a dead-letter topic.
     waiting_since_ms: int = 0  #: The append time of the oldest unprocessed record; 0 if there is none.
     has_lag: bool = True  #: False if there are records, but a Kafka group has no offset among them.
+    reopened: int = 0  #: In a queue, the delayed or redriven jobs that are due.
 
     @property
     def lag(self) -> int:
         """The number of unprocessed records."""
-        return max(0, self.end - max(self.start, self.offset or 0) - self.done) if self.has_lag else 0
+        ahead = self.end - max(self.start, self.offset or 0) - self.done
+        return max(0, ahead) + self.reopened if self.has_lag else 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,6 +161,7 @@ def group_of(message: service_pb2.DescribeGroupResponse) -> Group:
         partitions=tuple(
             replace(
                 _partition_of(each),
+                reopened=each.reopened,
                 has_lag=each.HasField("offset")
                 or message.kind != entry_pb2.GROUP_CLASSIC
                 or each.start == each.end,
@@ -194,6 +197,7 @@ def kind_of(kind: int) -> GroupKind:
 def _queue_of(message: service_pb2.DescribeGroupResponse) -> QueueSettings:
     settings = message.settings
     lanes = [each for each in message.partitions if _is_lane(each.topic, each.partition)]
+    hidden = message.unsubscribed_delayed + sum(_partition_of(each).lag for each in lanes)
     return QueueSettings(
         max_attempts=settings.max_attempts or MAX_ATTEMPTS,
         dead_letters=message.dead_letters,
@@ -204,7 +208,7 @@ def _queue_of(message: service_pb2.DescribeGroupResponse) -> QueueSettings:
         weights=dict(settings.weights),
         paused_for_ms=None if settings.paused_for_ms == FOR_EVER_MS else settings.paused_for_ms,
         pause_reason=settings.pause_reason,
-        delayed=message.unsubscribed_delayed + sum(_partition_of(each).lag for each in lanes),
+        delayed=hidden + sum(each.timers for each in message.partitions),
         dead=sum(each.dead for each in message.given_up),
         expired=sum(each.expired for each in message.given_up),
     )

@@ -17,7 +17,8 @@ from typing import Any, Final, TypeAlias, TypeVar
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-from quorumlog.client.base.errors import InvalidName, InvalidRequest, RecordTooLarge, WrongType
+from quorumlog.client.base.errors import InvalidName, InvalidRequest, RecordTooLarge, UnknownOption, WrongType
+from quorumlog.proto.delays import MAX_DELAY_MS
 from quorumlog.proto.null_header import NULL_HEADER_VALUE
 from quorumlog.proto.protocol import MESSAGE_BYTES_MAX, RECORD_BYTES_MAX
 from quorumlog.proto.units import DURATION, duration_us
@@ -242,6 +243,19 @@ def shown(value: object) -> str:
 def parse_duration(text: str) -> dt.timedelta:
     """Parse a duration such as "1h30m". Raises ValueError."""
     return dt.timedelta(microseconds=duration_us(text))
+
+
+def delay_ms_of(delay: str | dt.timedelta | None, at: object, now_ms: int) -> int:
+    """Return how long a job is to wait. Raises WrongType, InvalidRequest."""
+    if at is not None and delay is not None:
+        raise UnknownOption("pass either `delay` or `at`, not both")
+    if at is None:
+        delay_ms = 0 if delay is None else duration_ms("delay", delay)
+    elif isinstance(at, dt.datetime):
+        delay_ms = max(0, int(epoch_s("at", at) * 1000) - now_ms)
+    else:
+        raise WrongType(f"at: expected a datetime, got {shown(at)}")
+    return whole_number("at" if at is not None else "delay", delay_ms, 0, MAX_DELAY_MS)
 
 
 def duration_ms(name: str, value: object) -> int:

@@ -4,20 +4,19 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeAlias
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.arguments import duration_ms, text, whole_number
 from quorumlog.client.base.records import K, Record, V
 from quorumlog.client.base.surface import Surface
 from quorumlog.client.queue.outcomes import Failed, JobPlace
+from quorumlog.proto.delays import MAX_DELAY_MS
 
 if TYPE_CHECKING:
     import datetime as dt
 
     from quorumlog.client.connection.connection import Connection
-
-MAX_DELAY_MS: Final = 365 * 86_400_000
 
 CallSoon: TypeAlias = Callable[[Callable[[], None]], None]  # has the event loop call a function
 
@@ -92,7 +91,7 @@ class AsyncJob(Surface, Generic[K, V]):
 
     @property
     def topic(self) -> str:
-        """The topic that the job was sent to, even if the job was delayed in an internal topic."""
+        """The topic that the job was sent to."""
         return self.record.topic
 
     @property

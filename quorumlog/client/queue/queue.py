@@ -211,17 +211,20 @@ class AsyncQueue(Surface, Generic[K, V]):
         delay: str | dt.timedelta | None = None,
         at: dt.datetime | None = None,
         expires: str | dt.timedelta | None = None,
+        *,
+        topic: str | None = None,
     ) -> RecordMetadata:
         """Enqueue a job, and wait until the cluster has acknowledged the write. Key and value are bytes.
 
-        An immediate job is written to the queue's topic; a delayed job is visible only to this queue. To send
-        without consuming, do not enter the queue's `with` block.
+        The job is a record of the queue's topic. Other queues of that topic get it too, unless it is delayed.
+        To send without consuming, do not enter the queue's `with` block.
 
         `delay`, `at`: deliver the job after a duration ("10m" or a timedelta, at most a year), or at a time
         by this machine's clock. Delivery can be up to 2 s late.
         `expires`: a duration after which the job is no longer delivered.
+        `topic`: one of the queue's topics, if it has several or a pattern.
         """
-        return await self._sender.send(value, key, headers, delay, at, expires)
+        return await self._sender.send(value, key, headers, delay, at, expires, topic)
 
     async def close(self) -> None:
         """Wait for the handlers of run(), commit all outcomes, and leave the group.

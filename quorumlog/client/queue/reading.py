@@ -12,7 +12,7 @@ from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.cursor import check_arrived, unreadable
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchError, ParsedBatch, readable_encodings
-from quorumlog.proto.delays import EXPIRES_HEADER, PREFIX, TOPIC_HEADER
+from quorumlog.proto.delays import DELAY_HEADER, EXPIRES_HEADER, PREFIX, TOPIC_HEADER
 
 _FETCH_BYTES: Final = 64 * 1024  # a node returns whole batches, and later ones may be for other workers
 _KEPT_BYTES: Final = 24 << 20  # of memory; the response that is being read is kept whatever its size
@@ -138,9 +138,12 @@ class JobReader:
 
 
 def as_sent(record: Record[Any, Any]) -> Record[Any, Any]:
-    """Restore the original topic name of a job that is stored in a queue's internal delay topic."""
-    if not record.topic.startswith(PREFIX):
+    """Remove the header of a delayed job. One from a hidden topic also gets the name of its own."""
+    if not record.headers:
         return record
+    if not record.topic.startswith(PREFIX):
+        headers = tuple([each for each in record.headers if each[0] != DELAY_HEADER])
+        return record if len(headers) == len(record.headers) else record._replace(headers=headers)
     sent_to = next((value.decode() for name, value in record.headers if name == TOPIC_HEADER), record.topic)
     headers = tuple(each for each in record.headers if each[0] != TOPIC_HEADER)
     return record._replace(topic=sent_to, headers=headers)

@@ -96,6 +96,9 @@ async def commit(
     choice = PartitionChoice(connection, options.partitioner)
     topics = dict.fromkeys([*content.topics, *(each.topic for each in content.guards if is_unplaced(each))])
     counts = {topic: await choice.count(topic, deadline) for topic in topics}
+    for topic, delay_ms in content.delays_ms.items():
+        await connection.delays.require_timers("a delayed job in a transaction", deadline)
+        await connection.delays.check(topic, delay_ms, deadline)
     place = partial(placement, content, choice, counts)
     partitions, guards = place() if options.partitioner is None else await off_loop(place)
     tracing = connection.tracing

@@ -50,6 +50,7 @@ class Content:
     guards: list[service_pb2.TransactGuard] = field(default_factory=list)
     commit: service_pb2.GroupCommit | None = None
     settles: list[service_pb2.JobSettle] = field(default_factory=list)
+    delays_ms: dict[str, int] = field(default_factory=dict)  # by topic: the longest delay of a job
     size: int = 0  # bytes of the records, at most
 
     def add(
@@ -79,6 +80,12 @@ class Content:
             raise TransactionTooLarge(f"cannot add {len(other.records)} more records: {problem}")
         self.size += other.size
         self.records += other.records
+        for topic, delay_ms in other.delays_ms.items():
+            self.note_delay(topic, delay_ms)
+
+    def note_delay(self, topic: str, delay_ms: int) -> None:
+        """Note that a record for this topic is a delayed job."""
+        self.delays_ms[topic] = max(delay_ms, self.delays_ms.get(topic, 0))
 
     @property
     def topics(self) -> list[str]:
@@ -133,6 +140,7 @@ class Content:
         self, topic: str, partition: int, positions: Sequence[int], codec: batch_pb2.Codec
     ) -> Placed:
         header, body = encode_batch([self.records[position].record for position in positions], codec)
+        header.has_delays = topic in self.delays_ms
         return Placed(topic, int(partition), header, body, positions, prepared_for(partition))
 
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import datetime as dt
 import time
 from types import TracebackType
 from typing import Any, Generic
 
 from quorumlog.client.base import arguments, errors
-from quorumlog.client.base.arguments import HeadersArgument, Timestamp
+from quorumlog.client.base.arguments import HeadersArgument, Timestamp, delay_ms_of
 from quorumlog.client.base.records import K, V
 from quorumlog.client.base.surface import Surface
 from quorumlog.client.base.topic_partition import TopicPartition
@@ -20,6 +21,7 @@ from quorumlog.client.transaction.commit import TransactionOptions, TransactionR
 from quorumlog.client.transaction.content import Content
 from quorumlog.client.transaction.transactor import Attempt, OutcomeExpired, Transactor
 from quorumlog.proto import service_pb2
+from quorumlog.proto.delays import Delay
 
 
 class TransactorPool:
@@ -107,15 +109,25 @@ class AsyncTransaction(Surface, Generic[K, V]):
         headers: HeadersArgument = None,
         partition: int | None = None,
         timestamp_ms: Timestamp | None = None,
+        *,
+        delay: str | dt.timedelta | None = None,
+        at: dt.datetime | None = None,
     ) -> None:
-        """Add a record to the transaction. The arguments are those of a producer's send().
+        """Add a record to the transaction. The first arguments are those of a producer's send().
+
+        `delay`, `at`: every queue of the topic delivers the record only then, as with a queue's send().
 
         Raises RecordTooLarge, TransactionTooLarge, WrongType or InvalidRequest.
         """
         self._check_open()
         topic = arguments.topic_name(topic)
         now_ms = time.time_ns() // 1_000_000
+        delay_ms = 0 if delay is None and at is None else delay_ms_of(delay, at, now_ms)
+        if delay_ms:
+            headers = (*(arguments.header_pairs(headers) if headers else ()), Delay(delay_ms, topic).header)
         self._content.add(topic, *self._options.checked(value, key, headers, partition, timestamp_ms, now_ms))
+        if delay_ms:
+            self._content.note_delay(topic, delay_ms)
 
     def expect_end(self, topic: str, partition: int, offset: int) -> None:
         """Commit only if the partition's end offset is still `offset`.

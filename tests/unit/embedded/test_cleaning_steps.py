@@ -2,8 +2,6 @@
 
 import asyncio
 import os
-from contextlib import closing
-from functools import wraps
 
 import pytest
 
@@ -11,7 +9,7 @@ import quorumlog
 from quorumlog.client import ProducerRecord
 from quorumlog.node.cleaner import planner
 from tests.explore.model.disk import KEYS
-from tests.explore.model.world import World
+from tests.support import virtual_time
 from tests.support.embedded.cleaning import cleaner_of, fill, group_of, is_on_disk
 from tests.support.keys import write_keys
 from tests.support.older_level import older_level
@@ -21,12 +19,7 @@ COMPACT = {"cleanup": "compact", "max_compaction_lag": "1s"}
 
 
 def in_virtual_time(test):
-    @wraps(test)
-    def run(**arguments):
-        with closing(World(smallest=("GROUP_BYTES", "STEP_S"))) as world:
-            world.run(test(**arguments))
-
-    return run
+    return virtual_time.in_virtual_time(test, smallest=("GROUP_BYTES", "STEP_S"))
 
 
 async def put(log, partitions, value):

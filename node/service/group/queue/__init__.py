@@ -7,9 +7,13 @@
     ack_batcher.py      AckBatcher: replicates the outcomes of all workers in batches
     dead_letters.py     DeadLetters: moves jobs that have failed too often
     gaps.py             Gaps: finds offsets that have no record
-    lanes.py            delayed jobs: creates their topic, and moves them when they are due
+    scheduler.py        JobScheduler: gives timers to jobs that must wait, and reopens them
+    timer_lanes.py      TimerLanes: reads and writes those timers
+    lanes.py            the delayed jobs of feature level 7, which wait in a hidden topic themselves
+    control.py          JobControl: cancels jobs, and redrives dead letters
+    records.py          reads records for the others
     inspection.py       QueueInspection: describes a queue for operators
 
 As in AMQP, to *settle* a job is to record its outcome: done or failed. A *lane* is a partition in which
-delayed jobs wait.
+timers wait (proto/delays.py).
 """

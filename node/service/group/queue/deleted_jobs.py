@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.history import Event, events_of, lost_count
+from quorumlog.node.machine.group.job_moves import JobChange
 from quorumlog.node.machine.group.skipping import QueueSkip
 from quorumlog.node.service.group.assignors import PartitionKey
 from quorumlog.proto.stamp import raft_index_of
@@ -33,6 +34,14 @@ class DeletedJobs:
                 skip.offsets[: len(first.offsets)] = first.offsets
             own[skip.topic_id] = skip
 
+    def add_waiting(self, change: JobChange) -> None:
+        """Note the deleted jobs that were before the queue's offset, because they had a timer."""
+        if change.deleted:
+            own = self._earlier.setdefault(change.group_id, {}).setdefault(change.topic_id, {})
+            known = own.get(change.partition) or range(0)
+            offsets = [*change.deleted, *known[:1], *known[-1:]]
+            own[change.partition] = range(min(offsets), max(offsets) + 1)
+
     def recall(self, group: Group) -> None:
         """Note a queue's trims from before this leadership, unless it has completed a job since."""
         for event in map(Event._make, events_of(group.history)):
@@ -55,7 +64,7 @@ class DeletedJobs:
         if (skip := self._skips.get(group_id, {}).pop(topic_id, None)) is not None:
             for number, (stored, start) in enumerate(zip(skip.offsets, skip.starts, strict=False)):
                 if 0 < stored < start:
-                    first = ranges[number].start if number in ranges else stored - 1
+                    first = min(ranges[number].start, stored - 1) if number in ranges else stored - 1
                     ranges[number] = range(first, start - 1)
         return (((topic_id, number), each) for number, each in ranges.items() if each)
 

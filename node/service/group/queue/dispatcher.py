@@ -16,9 +16,11 @@ import heapq
 from collections import Counter, deque
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import closing
+from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
 from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.job_moves import JobChange
 from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.group.settled import Run
 from quorumlog.node.machine.topics import Topics
@@ -173,6 +175,9 @@ class Dispatcher:
         self._active: dict[PartitionKey, QueuePartition] = {}
         self._uncounted: dict[PartitionKey, None] = {}  # they become active at the next dispatch
         self._backlog = Backlog()
+        # For JobScheduler: the partitions with jobs that may need a timer, and the topics that have timers.
+        self.to_schedule: list[PartitionKey] = []
+        self.timed_topics: list[int] = []
         self._seen: dict[int, bytes] = {}  # topic id -> its offsets and grants at the last changed()
         self.topic_ids = frozenset[int]()  # the topics for which appended() must be called
         self._loads = Counter[int]()  # records in flight, by member
@@ -262,6 +267,7 @@ class Dispatcher:
                 self._backlog.forget(topic_id)
             for place in [place for place in self._partitions if place[0] not in group.topics]:
                 self._close(place)
+        self.timed_topics = [topic_id for topic_id, each in group.topics.items() if each.timers is not None]
         self._follow_subscriptions()
         self._follow_pause(now_s)
         return lost
@@ -276,6 +282,20 @@ class Dispatcher:
         if self.granted_at(place) == settle.granted_at:
             self._activate(place, now_s).settled(settle, now_s)
             self.breaker.settled(settle, now_s)
+
+    def moved(self, change: JobChange, now_s: float) -> list[Job]:
+        """Follow jobs that have got timers, or were reopened or cancelled. Return those that workers lose."""
+        place = change.topic_id, change.partition
+        if self.granted_at(place) is None:
+            return []
+        if change.topic_id not in self.timed_topics and self.group.topics[change.topic_id].timers is not None:
+            self.timed_topics.append(change.topic_id)
+        partition = self._activate(place, now_s)
+        closed = partition.moved([*change.closed, *change.deleted], change.reopened)
+        return [
+            Job(held.member_id, place, partition.granted_at, Range(offset, 1, held.attempt))
+            for offset, held in closed
+        ]
 
     def _follow_topic(self, topic_id: int, ownership: Ownership, now_s: float) -> Iterator[Job]:
         """Sync the queue with a topic's partitions and offsets. Yield the jobs revoked by an offset reset."""
@@ -318,10 +338,13 @@ class Dispatcher:
                 ):
                     partition.give_back(held.member_id, [offset])
         lanes = self._topics.named(topic_of(self.group.group_id))
-        before, self.topic_ids = (
-            self.topic_ids,
-            frozenset([*subscribers, *([lanes.topic_id] if lanes else [])]),
-        )
+        read_ahead = [
+            each.topic_id
+            for each in map(self._topics.with_id, self.group.topics)
+            if each and each.delayed_ends
+        ]
+        before = self.topic_ids
+        self.topic_ids = frozenset([*subscribers, *read_ahead, *([lanes.topic_id] if lanes else [])])
         for topic in filter(None, map(self._topics.with_id, sorted(self.topic_ids - before))):
             offsets = self.group.topics[topic.topic_id].offsets if topic.topic_id in self.group.topics else ()
             for number, (stored, each) in enumerate(zip(offsets, topic.partitions, strict=False)):
@@ -333,7 +356,10 @@ class Dispatcher:
     def dispatch(self, now_s: float) -> Iterator[Job]:
         """Yield the jobs to send to members now."""
         self._count_ready(now_s)
-        if self.awaits_reports(now_s) or now_s < self._paused_until_s:
+        if self.awaits_reports(now_s):  # a job that a worker has must not get a timer
+            self.to_schedule = []
+            return
+        if now_s < self._paused_until_s:
             return
         in_flight = self._loads
         hungry = [member for member, wanted in self._wants.items() if wanted > in_flight[member]]
@@ -369,9 +395,17 @@ class Dispatcher:
         partition.take(0, records, now_s + _SETTLE_S)
         return Job(0, place, partition.granted_at, records)
 
-    def withdraw(self, place: PartitionKey, end: int, now_s: float) -> list[Run]:
+    def withdraw(self, place: PartitionKey, end: int, before_ms: int, now_s: float) -> list[Run]:
         """Stop dispatching a partition's expired jobs before `end`. Return the offset ranges to discard."""
-        return self._activate(place, now_s).withdraw(end)
+        partition = self._activate(place, now_s)
+        return partition.withdraw(min(end, self._checked_end(place, partition)), before_ms)
+
+    def unchecked(self, place: PartitionKey) -> range:
+        """Return the offsets of the new jobs that may be delayed, as far as the leader can look at them."""
+        topic, partition = self._topics.with_id(place[0]), self._partitions.get(place)
+        if topic is None or partition is None or not (end := topic.delayed_ends.get(place[1])):
+            return range(0)
+        return range(max(partition.checked, partition.first_new), min(end, self._end(place)))
 
     def awaits_reports(self, now_s: float) -> bool:
         """Return whether this new leader still waits for workers to report the jobs that they hold."""
@@ -388,7 +422,7 @@ class Dispatcher:
     @property
     def is_idle(self) -> bool:
         """Whether the queue needs no periodic check, because it has no jobs to deliver and no timers."""
-        if self._active or self._uncounted or (self._wants and self._backlog.total):
+        if self._active or self._uncounted or self.timed_topics or (self._wants and self._backlog.total):
             return False
         settings = self.group.settings
         return not settings.max_age_ms and settings.paused_for_ms in (0, FOR_EVER_MS)
@@ -438,7 +472,20 @@ class Dispatcher:
 
     def has_open_records(self, place: PartitionKey) -> bool:
         """Return whether a partition has jobs that are not completed yet."""
-        return (self.group.topics[place[0]].offset(place[1]) or 0) < self._end(place)
+        ownership = self.group.topics[place[0]]
+        return (ownership.offset(place[1]) or 0) < self._end(place) or place[1] in ownership.settled
+
+    def _checked_end(self, place: PartitionKey, partition: QueuePartition) -> int:
+        """Return the offset up to which new jobs may be dispatched: the first that may be delayed."""
+        topic = self._topics.with_id(place[0])
+        if topic is None:
+            return 0
+        end = topic.partitions[place[1]].stable_offset
+        if topic.delayed_ends:
+            first = max(partition.checked, partition.first_new)
+            if first < topic.delayed_ends.get(place[1], 0):
+                return min(first, end)
+        return end
 
     def _end(self, place: PartitionKey) -> int:
         topic = self._topics.with_id(place[0])
@@ -449,7 +496,7 @@ class Dispatcher:
         with closing(self._backlog.in_turn(self._read.get(member_id, frozenset()))) as places:
             for place in places:
                 partition = self._activate(place, now_s)
-                topic, end = self._topics.with_id(place[0]), self._end(place)
+                topic, end = self._topics.with_id(place[0]), self._checked_end(place, partition)
                 assert topic is not None, f"queue {self.group.name} must not read deleted topic {place[0]}"
                 isolated = partition.has_isolated and not any(
                     member_id in each.isolating for each in self._active.values()
@@ -457,8 +504,7 @@ class Dispatcher:
                 records = partition.give(member_id, most, end, self._until_s(now_s), isolated=isolated)
                 self._backlog.count(place, partition.ready(end, now_s))
                 if records is not None:
-                    weight = self.group.settings.weights.get(topic.name, 1)
-                    self._backlog.serve(place, records.count / max(1, weight))
+                    self._backlog.serve(place, records.count / weight_of(self.group.settings, topic.name))
                     return Job(member_id, place, partition.granted_at, records)
         return None
 
@@ -468,10 +514,15 @@ class Dispatcher:
             if place in self._partitions or self.granted_at(place) is not None:
                 self._activate(place, now_s)
         self._uncounted.clear()
+        self.to_schedule = []
         for place, partition in list(self._active.items()):
             if self.is_source(place):
-                self._backlog.count(place, partition.ready(self._end(place), now_s))
-                is_active = bool(partition.in_flight) or partition.next_s < float("inf")
+                end = self._checked_end(place, partition)
+                self._backlog.count(place, partition.ready(end, now_s))
+                is_unchecked = end < self._end(place)
+                if partition.is_crowded or (is_unchecked and partition.may_read_ahead(end)):
+                    self.to_schedule.append(place)
+                is_active = bool(partition.in_flight) or partition.next_s < float("inf") or is_unchecked
             else:
                 is_active = self.has_open_records(place)
             if not is_active:
@@ -515,6 +566,18 @@ class _Budget:
     def spend(self, records: int) -> None:
         """Count dispatched jobs against the queue's rate limit."""
         self._spent += records
+
+
+def weight_of(settings: entry_pb2.GroupSettings, topic: str) -> int:
+    """Return a topic's weight: its own, or else that of the longest pattern that matches it."""
+    weights = settings.weights
+    if not weights:
+        return 1
+    if topic in weights:
+        return max(1, weights[topic])
+    matching = (each for each in weights if "*" in each and fnmatchcase(topic, each))
+    longest = max(sorted(matching), key=len, default=None)
+    return 1 if longest is None else max(1, weights[longest])
 
 
 def _offsets(job: Job) -> range:

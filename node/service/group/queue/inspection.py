@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from contextlib import aclosing
 from typing import Final, NamedTuple
 
 from quorumlog.node.base.refusal import Refusal
@@ -11,6 +12,7 @@ from quorumlog.node.base.reserved_topics import unsubscribed_jobs
 from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.timers import Waiting
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import Call, Caller, WriteRouter, handles, parse
@@ -19,7 +21,9 @@ from quorumlog.node.service.group.assignors import PartitionKey
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher
 from quorumlog.node.service.group.queue.manager import QueueManager
 from quorumlog.node.service.group.queue.queue_partition import QueuePartition
+from quorumlog.node.service.group.queue.timer_lanes import Timer, TimerLanes
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.delays import PARTITIONS, READY
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
@@ -43,6 +47,7 @@ class QueueInspection:
     """Reports the jobs of queues. `failures` counts each queue's failed attempts under this leader."""
 
     def __init__(self, raft_group: RaftGroup, manager: QueueManager, router: WriteRouter) -> None:
+        self._raft_group = raft_group
         self._machine = raft_group.machine
         self._manager = manager
         self.failures = manager.failures
@@ -69,13 +74,17 @@ class QueueInspection:
         dispatcher, now_s = found
         ready, delayed = unsubscribed_jobs(group, self._machine.topics)
         in_flight = 0
+        for ownership in group.topics.values():
+            for waiting in ownership.timers.waiting.values() if ownership.timers is not None else ():
+                ready, delayed = ready + waiting.due, delayed + waiting.count - waiting.due
         for place, offset, end in self._open_partitions(group):
             partition = dispatcher.partitions.get(place)
             if not dispatcher.is_source(place):  # a lane of jobs that were sent with a delay
                 delayed += max(0, end - (offset if partition is None else partition.first_new))
-            elif partition is None:
+            elif partition is None and place[1] not in group.topics[place[0]].settled:
                 ready += end - offset
             else:
+                partition = dispatcher.partition(place, now_s)
                 ready += partition.count_ready(end, now_s)
                 delayed += len(partition.waiting)
             in_flight += 0 if partition is None else len(partition.in_flight)
@@ -84,9 +93,10 @@ class QueueInspection:
     def _open_partitions(self, group: Group) -> Iterator[tuple[PartitionKey, int, int]]:
         """Yield each partition with jobs that are not done, with the queue's offset in it and its end."""
         for topic in filter(None, map(self._machine.topics.with_id, group.topics)):
-            offsets = group.topics[topic.topic_id].offsets  # each plus one
+            ownership = group.topics[topic.topic_id]
+            offsets = ownership.offsets  # each plus one
             for number, (stored, partition) in enumerate(zip(offsets, topic.partitions, strict=True)):
-                if 0 < stored <= (end := partition.stable_offset):
+                if 0 < stored <= (end := partition.stable_offset) or number in ownership.settled:
                     yield (topic.topic_id, number), stored - 1, end
 
     async def _described(
@@ -106,15 +116,42 @@ class QueueInspection:
         budget = YieldBudget()
         topics = filter(None, map(self._machine.topics.with_id, group.topics))
         for topic in sorted(topics, key=lambda topic: topic.name):
+            timers = await _first_timers(TimerLanes(self._raft_group, group, topic), most)
             for number in range(len(topic.partitions)) if sees_topic(caller, topic.name) else ():
                 if self._manager.dispatcher(group.group_id) is None:
                     raise Refusal(Reason.NO_LEADER, "the leader changed or the queue was deleted; retry")
                 if dispatcher.granted_at((topic.topic_id, number)) is not None:
                     partition = dispatcher.partition((topic.topic_id, number), now_s)
                     described = _partition_of(dispatcher, topic, number, partition, now_s, most)
+                    _add_timers(
+                        described, group.topics[topic.topic_id].waiting(number), timers.get(number, ())
+                    )
                     response.partitions.append(described)
                     await budget.spend(_PARTITION_US + _RECORD_US * len(described.records))
         return response
+
+
+async def _first_timers(lanes: TimerLanes, most: int) -> dict[int, list[Timer]]:
+    """Return by partition up to `most` timers that are due, and as many from the shortest lanes."""
+    found: dict[int, list[Timer]] = {}
+    for among in [READY], range(1, PARTITIONS):
+        count = 0
+        async with aclosing(lanes.pending(among)) as pending:
+            async for batch, timer in pending:
+                wait_ms = 0 if batch.lane == READY else max(1, timer.wait_ms)
+                found.setdefault(timer.partition, []).append(timer._replace(wait_ms=wait_ms))
+                if (count := count + 1) == most:
+                    break
+    return found
+
+
+def _add_timers(described: service_pb2.QueuePartition, waiting: Waiting, timers: Iterable[Timer]) -> None:
+    described.ready += waiting.due
+    described.delayed += waiting.count - waiting.due
+    listed = {each.offset for each in described.records}  # it may have been reopened since it was read
+    for offset, timer in {each.offset: each for each in timers if each.offset not in listed}.items():
+        described.records.add(offset=offset, attempts=timer.attempts, wait_ms=timer.wait_ms)
+    described.records.sort(key=lambda each: each.offset)
 
 
 def _partition_of(

@@ -1,8 +1,7 @@
-"""Makes delayed jobs available to workers when they are due.
+"""The delayed jobs that were sent below feature level 8, or by a client of 0.8.0, and where to send new ones.
 
-Delayed jobs wait in the partitions (*lanes*) of an internal topic; proto/delays.py chooses the lane by the
-remaining delay. A job is moved by one atomic command that appends a copy and acknowledges the original, so it
-is never lost or duplicated. Delays are measured in elapsed time, and are not affected by clock jumps.
+Such a job itself waits in the lanes of a hidden topic, as proto/delays.py describes. It is moved by one
+atomic command that appends a copy and acknowledges the original, so it is never lost or duplicated.
 """
 
 from __future__ import annotations
@@ -23,9 +22,11 @@ from quorumlog.node.requests.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.group.queue.ack_batcher import AckBatcher, AckTarget
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher
 from quorumlog.node.service.group.queue.gaps import report_lost_jobs
+from quorumlog.node.service.group.queue.timer_lanes import create_lanes
 from quorumlog.node.service.group.requests import group_named, settings_of
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
 from quorumlog.proto.delays import PARTITIONS, lane_of, stay_ms, topic_of
+from quorumlog.proto.features import Feature
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.errors import Corrupt, NotReplicated
@@ -129,7 +130,7 @@ class Lanes:
 
 
 class DelayService:
-    """Creates the topic in which a queue's delayed jobs wait."""
+    """Tells senders where a queue's delayed jobs wait."""
 
     def __init__(self, raft_group: RaftGroup, router: WriteRouter) -> None:
         self._raft_group = raft_group
@@ -137,7 +138,7 @@ class DelayService:
 
     @handles(Method.OPEN_DELAYS)
     async def open(self, raw: bytes, call: Call) -> bytes:
-        """Return the name of a queue's delay topic, creating the topic and the queue if necessary."""
+        """Return the hidden topic for delayed jobs if one is needed. Create what is missing."""
         request = await parse(pb.OpenDelaysRequest, raw)
         call.caller.require_group(request.group)
         return await self._router.submit(Method.OPEN_DELAYS, raw, call, partial(self._open, request, call))
@@ -149,16 +150,9 @@ class DelayService:
         group = await group_named(self._raft_group, wanted, call.caller, left_s)
         if group.kind != entry_pb2.GROUP_QUEUE:
             raise Refusal(Reason.BAD_REQUEST, f"group {group.name} is not a queue")
-        name = topic_of(group.group_id)
-        if machine.topics.named(name) is None:
-            creation = entry_pb2.CreateTopic(name=name, partitions=PARTITIONS)
-            try:
-                await call.writes.propose(
-                    self._raft_group, entry_pb2.Operation(create_topic=creation), left_s, solo=True
-                )
-            except Refusal as refusal:
-                if refusal.refused.reason is not Reason.TOPIC_EXISTS:
-                    raise
+        name = "" if request.in_own_topic and machine.has(Feature.JOB_TIMERS) else topic_of(group.group_id)
+        if name and machine.topics.named(name) is None:
+            await create_lanes(self._raft_group, name, left_s)
         return pb.OpenDelaysResponse(
             topic=name,
             token=token_at(machine, machine.applied_index),

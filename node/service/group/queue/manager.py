@@ -28,8 +28,11 @@ from quorumlog.node.service.group.queue.dispatcher import Dispatcher, Job
 from quorumlog.node.service.group.queue.gaps import Gaps
 from quorumlog.node.service.group.queue.lanes import Lanes
 from quorumlog.node.service.group.queue.queue_partition import Range
+from quorumlog.node.service.group.queue.scheduler import JobScheduler
 from quorumlog.node.service.group.subscribers import Subscribers
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.delays import MAX_DELAY_MS, PARTITIONS
+from quorumlog.proto.features import Feature
 from quorumlog.proto.protocol import MAX_ATTEMPTS
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.tasks import spawn
@@ -40,7 +43,7 @@ logger = logging.getLogger("quorumlog.node.service.group.queue.keeper")  # stabl
 
 BACK_OFF_MS: Final = 1_000, 5_000, 30_000, 120_000, 600_000  # after the first failure, the second, ...
 _SPREAD: Final = 0.2  # jitter, so that jobs that failed together are not retried together
-MAX_DELAY_MS: Final = 2**32 - 1
+_LEVEL_7_DELAY_MS: Final = 2**32 - 1  # nodes of 0.8.0 would cut a longer one, and so compute another state
 _CONFIRM_S: Final = 5.0
 _EXPIRE_S: Final = 2.0
 _RANGES_MAX: Final = 250  # dispatched in one turn of the event loop: about 10 ms
@@ -79,6 +82,7 @@ class QueueManager:
         self._dead_letters = DeadLetters(raft_group)
         self._gaps = Gaps(raft_group)
         self._deleted = DeletedJobs(0)  # a new one for each leadership
+        self.scheduler = JobScheduler(raft_group, lambda: 0.0, self._spawn, self.wake)  # likewise
         self._members: dict[int, QueueMember] = {}  # by member id
         self._dispatchers: dict[int, Dispatcher] = {}  # by group id; empty unless this node leads
         self._stale: set[int] = set()  # ids of changed queues whose dispatchers do not know yet
@@ -134,8 +138,15 @@ class QueueManager:
         if found is None or found[0].awaits_reports(found[1]):
             raise Refusal(Reason.NO_LEADER, "the new leader is not ready yet; retry")
         is_complete = self._dispatch(*found)
-        if not is_complete or member.member_id in self._checking.values():
+        is_scheduling = self.scheduler.is_busy(member.group_id)
+        if not is_complete or is_scheduling or member.member_id in self._checking.values():
             raise Refusal(Reason.BUSY, "the leader has not finished dispatching the ready jobs; retry")
+
+    async def is_gap(self, queue: str, place: TopicPartition, offset: int) -> bool:
+        """Return whether an offset within a partition has no record. Raises the errors of Gaps.find()."""
+        gaps = self._gaps
+        is_possible = gaps.are_possible(place, offset, offset + 1)
+        return is_possible and (await gaps.find(queue, place, offset, offset + 1)).is_done(offset)
 
     # The log.
 
@@ -151,6 +162,13 @@ class QueueManager:
         if skips := self._machine.groups.skips:
             self._machine.groups.skips = []
             self._deleted.add(skips)
+        if changes := self._machine.job_moves.changes:  # first: a dispatcher forgets the jobs that are closed
+            self._machine.job_moves.changes = []
+            for change in changes:
+                self._deleted.add_waiting(change)
+                if (dispatcher := self._dispatchers.get(change.group_id)) is not None:
+                    self._notify_lost(dispatcher.moved(change, now_s))
+                    self.wake(change.group_id)
         for group_id in changed:
             if left_us <= 0 and group_id in self._dispatchers:
                 self._stale.add(group_id)
@@ -193,6 +211,7 @@ class QueueManager:
             self._dispatchers.pop(group_id, None)
             self.failures.pop(group_id, None)
             self._deleted.forget(group_id)
+            self.scheduler.forget(group_id)
         elif dispatcher is not None:
             self._expires_s = self._overdue_s = 0.0  # settings changed, or a member left
             self._notify_lost(dispatcher.changed(now_s))
@@ -218,7 +237,9 @@ class QueueManager:
         self._clock = clock
         self._expires_s = self._overdue_s = self._resumes_s = 0.0  # by the new clock
         lanes = Lanes(self._raft_group, self.ack_batcher, self._spawn)
+        self.scheduler = JobScheduler(self._raft_group, clock, self._spawn, self.wake)
         self._machine.groups.settles, self._machine.groups.skips = [], []
+        self._machine.job_moves.changes = []
         self._deleted = DeletedJobs(self._machine.applied_index)
         try:
             budget = YieldBudget()
@@ -232,6 +253,7 @@ class QueueManager:
                 await self._awake.wait(seen, wait_s)
         finally:
             self._clock, self._machine.groups.settles, self._machine.groups.skips = None, None, None
+            self._machine.job_moves.changes = None
             self._dispatchers.clear()
             self._stale.clear()
             self._by_topic.clear()
@@ -267,6 +289,7 @@ class QueueManager:
                 if settles:
                     self._settle_overdue(dispatcher, now_s)
                     lanes.forward_due(dispatcher)
+                    self.scheduler.move_timers(dispatcher, range(PARTITIONS))
                 if not self._dispatch(dispatcher, now_s):
                     self._due[group_id] = 0.0
                 elif (next_s := dispatcher.next_s(now_s)) < float("inf"):
@@ -294,6 +317,8 @@ class QueueManager:
             self._spawn(self._configure(change))
         self._report_deleted(dispatcher)
         ranges = list(islice(dispatcher.dispatch(now_s), _RANGES_MAX))
+        if dispatcher.to_schedule or dispatcher.timed_topics:
+            self.scheduler.advance(dispatcher)
         for job in ranges:
             topic, first = self._machine.topics.with_id(job.place[0]), job.records.first
             assert topic is not None, f"jobs must not be dispatched from the deleted topic {job.place[0]}"
@@ -393,7 +418,8 @@ class QueueManager:
             if delay_ms is None:
                 delay_ms = BACK_OFF_MS[min(attempt, len(BACK_OFF_MS)) - 1]
                 delay_ms = int(delay_ms * random.uniform(1 - _SPREAD, 1 + _SPREAD))
-            failure = Failure(attempt, min(delay_ms, MAX_DELAY_MS))
+            longest_ms = MAX_DELAY_MS if self._machine.has(Feature.JOB_TIMERS) else _LEVEL_7_DELAY_MS
+            failure = Failure(attempt, min(delay_ms, longest_ms))
             await self.ack_batcher.settle(where, (), [(offset, failure)])
 
     async def _expire(self, dispatcher: Dispatcher, now_s: float) -> None:
@@ -421,7 +447,7 @@ class QueueManager:
                 return
             if dispatcher.granted_at(place) != granted_at:  # there was a seek meanwhile
                 continue
-            if runs := dispatcher.withdraw(place, end, now_s):
+            if runs := dispatcher.withdraw(place, end, before_ms, now_s):
                 where = AckTarget(group.group_id, place, granted_at)
                 self._spawn(self.ack_batcher.give_up(where, runs, entry_pb2.EXPIRED, "too old"))
 

@@ -14,6 +14,8 @@ from quorumlog.proto import entry_pb2
 
 MAX_SETTLED: Final = 4_096  # runs and failed records: half of the state's limit
 MAX_IN_HAND: Final = 2_048
+CROWDED: Final = MAX_SETTLED // 2  # from here on, the jobs that wait for a retry get timers
+READ_AHEAD: Final = MAX_SETTLED // 4  # from here on, the leader looks for delayed jobs only if it must
 
 _NOTHING: Final = Settled()
 
@@ -48,6 +50,8 @@ class QueuePartition:
         ready      its retry is due, or a worker has returned it
         new        this leader has not seen it yet (from `next_offset` on, except those in `_apart`)
 
+    A job with a timer counts as done. When its timer ends, it is *reopened*, and has these states again.
+
     When a worker dies, one of its jobs may have crashed it, but most were only prefetched. So a crash counts
     as a failed attempt only after it has been narrowed down to one job:
 
@@ -60,6 +64,7 @@ class QueuePartition:
         """Load a partition's job state. `loads` counts each worker's in-flight jobs in the whole queue."""
         self.granted_at = ownership.granted_at[partition]
         self.next_offset = ownership.offset(partition) or 0
+        self.checked = 0  # no new job before this offset has to wait: see JobScheduler
         self.in_flight: dict[int, InFlight] = {}  # changed by _hold() and _release() alone
         self._loads = loads
         self._ownership = ownership
@@ -73,6 +78,7 @@ class QueuePartition:
         for offset, failure in self._settled.failed.items():
             self._wait(offset, now_s + failure.delay_ms / 1000)
             heapq.heappush(self._apart, offset)
+        self._ready = sorted(self._settled.reopened.keys() - self._due.keys())
         self._inherited = list(self._due)  # from an earlier leader: part of their time may have passed
 
     @property
@@ -93,12 +99,31 @@ class QueuePartition:
         """Whether every open job is new, so that a new QueuePartition could replace this one."""
         if self.in_flight or self._ready or self._waiting or self._suspects or self._settled:
             return False
-        return self.next_offset <= self._offset
+        return max(self.next_offset, self.checked) <= self._offset
 
     @property
     def is_full(self) -> bool:
         """Whether the list of failed and out-of-order acknowledged jobs is full, so new jobs must wait."""
         return len(self._settled) >= MAX_SETTLED
+
+    @property
+    def is_crowded(self) -> bool:
+        """Whether jobs that wait for a retry take so much space that they may soon hold up others."""
+        if not self._due or self._inherited:
+            return False
+        settled = self._settled
+        return len(settled) >= CROWDED or any(offset in self._due for offset in settled.reopened)
+
+    def may_read_ahead(self, end: int) -> bool:
+        """Return whether there is space to pass the delayed jobs from `end` on, or no other job to give."""
+        size = len(self._settled)
+        return size < READ_AHEAD or (size < MAX_SETTLED and self._settled.done_until(self.first_new) >= end)
+
+    def is_untouched(self, offset: int) -> bool:
+        """Return whether a job is open, and no worker has had it."""
+        settled = self._settled
+        is_known = offset in self.in_flight or offset in settled.failed or offset in settled.reopened
+        return self._is_open(offset) and not is_known
 
     @property
     def next_s(self) -> float:
@@ -137,19 +162,17 @@ class QueuePartition:
             if self._due.get(offset) == at_s:
                 del self._due[offset]
                 heapq.heappush(self._ready, offset)
-        return len(self._ready) + (0 if self.is_full else max(0, end - self.first_new))
+        return len(self._ready) + max(0, self._new_until(end) - self.first_new)
 
     def count_ready(self, end: int, now_s: float) -> int:
-        """Count the jobs that can be dispatched. Unlike ready(), it is exact, and takes longer."""
+        """Count the jobs that wait only for a worker. Unlike ready(), it is exact, and takes longer."""
         self.ready(end, now_s)
-        if self.is_full:
-            return sum(map(self._is_open, set(self._ready).difference(self.in_flight)))
         busy = sum(map(self._is_open, self.in_flight.keys() | self._due.keys()))
         return max(0, end - self._offset - self._settled.done_count - busy)
 
     def first_ready(self, end: int, most: int) -> list[int]:
         """Return the first `most` offsets before `end` whose jobs are ready for delivery."""
-        found = {offset for offset in self._ready if self._is_open(offset) and offset not in self.in_flight}
+        found = {offset for offset in self._ready if self._is_free(offset)}
         offset = self._settled.done_until(self.first_new)
         while offset < end and len(found) < most:
             if offset not in self.in_flight and offset not in self._due:
@@ -191,7 +214,8 @@ class QueuePartition:
             known = self.in_flight.get(offset)
             one = Range(offset, 1, records.attempt)
             is_its_own = known is not None and known.member_id == member_id
-            is_free = known is None and self.next_offset <= offset < end and self._is_open(offset)
+            is_unknown = self.next_offset <= offset < end or offset in self._settled.reopened
+            is_free = known is None and is_unknown and self._is_open(offset)
             if is_its_own or (is_free and len(self.in_flight) < MAX_IN_HAND):
                 self._hold(offset, InFlight(member_id, one.attempt, until_s, bool(known and known.is_begun)))
                 if offset >= self.next_offset:
@@ -241,15 +265,47 @@ class QueuePartition:
         """Forget in-flight jobs that retention or a trim has deleted, as they may never be acknowledged."""
         if not self.in_flight and not self._suspects:
             return
-        start = self._offset
-        for offset in [offset for offset in self.in_flight if offset < start]:
-            self._release(offset)
-        self._clear(0, start)
+        start, reopened = self._offset, self._settled.reopened
+        for offset in [each for each in {*self.in_flight, *self._suspects} if each < start]:
+            if offset not in reopened:
+                self._release(offset)
+                self._clear(offset, offset + 1)
 
-    def withdraw(self, end: int) -> list[Run]:
+    def hold_back_retries(self, now_s: float, for_s: float, most: int) -> list[tuple[int, int, int, float]]:
+        """If crowded, choose the latest retries to get timers, and keep them waiting for at least `for_s`.
+
+        Returns the offset of each, its failed attempts, the time from which its age counts, and its wait.
+        """
+        if not self.is_crowded:
+            return []
+        settled, found = self._settled, []
+        self._due = {offset: at_s for offset, at_s in self._due.items() if self._is_open(offset)}
+        offsets = self._due.keys() if len(settled) >= CROWDED else self._due.keys() & settled.reopened.keys()
+        for offset in heapq.nlargest(most, offsets - self.in_flight.keys(), key=self._due.__getitem__):
+            at_s = self._due[offset]
+            found.append(
+                (offset, self.attempt(offset) - 1, settled.reopened.get(offset, 0), max(0.0, at_s - now_s))
+            )
+            self._wait(offset, max(at_s, now_s + for_s))
+        return found
+
+    def moved(self, closed: Iterable[int], reopened: Iterable[int]) -> Iterator[tuple[int, InFlight]]:
+        """Forget the jobs that were closed, and queue the reopened ones. Yield the closed ones in flight."""
+        for offset in closed:
+            if (held := self.in_flight.get(offset)) is not None:
+                self._release(offset)
+                yield offset, held
+            self._due.pop(offset, None)
+            self._clear(offset, offset + 1)
+        for offset in reopened:
+            self._due.pop(offset, None)
+            heapq.heappush(self._ready, offset)
+
+    def withdraw(self, end: int, before_ms: int) -> list[Run]:
         """Stop dispatching new jobs before `end`, which have expired. Return the offset ranges to discard.
 
-        Jobs that are already done or in flight are left out of the result.
+        Jobs that are already done or in flight are left out of the result. A reopened job with an age of its
+        own is in it if that counts from `before_ms` or earlier.
         """
         self.next_offset = max(self.next_offset, end)
         taken = Settled(self._settled.runs)
@@ -260,7 +316,11 @@ class QueuePartition:
             behind = min(taken.next_done(first) or end, end)
             runs.append((first, behind))
             first = taken.done_until(behind)
-        return runs
+        expired = Settled(runs)
+        for offset, since_ms in self._settled.reopened.items():
+            if offset not in self.in_flight and (since_ms <= before_ms if since_ms else offset < end):
+                expired.add((offset, offset + 1))
+        return list(expired.runs)
 
     def settled(self, settle: entry_pb2.Settle, now_s: float) -> None:
         """Apply committed job outcomes: forget acknowledged jobs, and schedule retries of failed ones."""
@@ -320,7 +380,15 @@ class QueuePartition:
         heapq.heappush(self._waiting, (until_s, offset))
 
     def _is_open(self, offset: int) -> bool:
-        return offset >= self._offset and not self._settled.is_done(offset)
+        return self._settled.is_open(offset, self._offset)
+
+    def _is_free(self, offset: int) -> bool:
+        """Return whether a job is open, and neither in flight nor waiting for its retry."""
+        return offset not in self.in_flight and offset not in self._due and self._is_open(offset)
+
+    def _new_until(self, end: int) -> int:
+        """Return how far new jobs may be given. If full, only those whose completion joins two runs."""
+        return min(end, self._settled.last_end) if self.is_full else end
 
     def _take_ready(self, most: int, *, isolated: bool) -> Range | None:
         """Remove and return up to `most` consecutive jobs that await redelivery, or None if there are none.
@@ -330,7 +398,7 @@ class QueuePartition:
         found, passed = None, []
         while self._ready and found is None:
             first = heapq.heappop(self._ready)
-            if first in self.in_flight or not self._is_open(first):
+            if not self._is_free(first):
                 continue
             if first in self._isolated and not isolated:
                 passed.append(first)
@@ -346,15 +414,13 @@ class QueuePartition:
 
     def _extends_range(self, offset: int, first: int) -> bool:
         """Return whether the job at `offset` can be redelivered in one batch with the job at `first`."""
-        is_free = offset not in self.in_flight and self._is_open(offset)
+        is_free = self._is_free(offset)
         is_alike = (offset in self._suspects) == (first in self._suspects)
         is_shared = self._isolated.isdisjoint((first, offset))
         return is_free and is_alike and is_shared and self.attempt(offset) == self.attempt(first)
 
     def _take_new(self, most: int, end: int) -> Range | None:
-        settled = self._settled
-        if self.is_full:
-            return None
+        settled, end = self._settled, self._new_until(end)
         first = settled.done_until(self.first_new)
         while self._apart and self._apart[0] <= first:
             if heapq.heappop(self._apart) == first:

@@ -1,0 +1,255 @@
+"""JobControl: the requests that cancel one job, and that redrive dead letters."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from quorumlog.node.base.leadership import Leadership
+from quorumlog.node.base.refusal import Refusal, require
+from quorumlog.node.base.session_tokens import token_at
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.settled import Settled
+from quorumlog.node.machine.topics import Topic
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, propose_one, results_of
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.reading.selection import TopicPartition
+from quorumlog.node.requests.call import Call, WriteRouter, handles, parse
+from quorumlog.node.service.authorization import require_changeable
+from quorumlog.node.service.group.queue.ack_batcher import AckTarget
+from quorumlog.node.service.group.queue.dead_letters import append_of
+from quorumlog.node.service.group.queue.manager import QueueManager
+from quorumlog.node.service.group.queue.records import ReadBatch, read_batches
+from quorumlog.node.service.group.queue.timer_lanes import TIMERS_MAX, Timer, TimerLanes, part_of
+from quorumlog.node.service.group.requests import group_named
+from quorumlog.proto import dead_letters, entry_pb2, service_pb2
+from quorumlog.proto.batch import Record
+from quorumlog.proto.dead_letters import Origin
+from quorumlog.proto.delays import PARTITIONS, Delay
+from quorumlog.proto.features import Feature
+from quorumlog.proto.methods import Method
+from quorumlog.proto.reason import Reason
+
+_READ_BYTES: Final = 256 * 1024
+
+pb = service_pb2
+
+
+class JobControl:
+    """Serves operators' requests about single jobs. The leader responds."""
+
+    def __init__(self, raft_group: RaftGroup, manager: QueueManager, router: WriteRouter) -> None:
+        self._raft_group = raft_group
+        self._machine = raft_group.machine
+        self._manager = manager
+        self._router = router
+
+    @handles(Method.CANCEL_JOB)
+    async def cancel(self, raw: bytes, call: Call) -> bytes:
+        """Cancel a job, unless it is completed."""
+        request = await parse(pb.CancelJobRequest, raw)
+        call.caller.require_group(request.group)
+        call.caller.require(request.topic)
+        return await self._router.submit(Method.CANCEL_JOB, raw, call, partial(self._cancel, request))
+
+    @handles(Method.REDRIVE)
+    async def redrive(self, raw: bytes, call: Call) -> bytes:
+        """Requeue the dead letters among some records of the dead-letter topic."""
+        request = await parse(pb.RedriveRequest, raw)
+        call.caller.require_group(request.group)
+        return await self._router.submit(Method.REDRIVE, raw, call, partial(self._redrive, request, call))
+
+    def _group(self, name: str, what: str) -> Group:
+        require(self._machine, Feature.JOB_TIMERS, what)
+        group = self._machine.groups.named(name)
+        if group is None:
+            raise Refusal(Reason.UNKNOWN_GROUP, f"group {name[:249]} does not exist")
+        return group
+
+    @property
+    def _token(self) -> bytes:
+        return token_at(self._machine, self._machine.applied_index)
+
+    # Cancelling.
+
+    async def _cancel(self, request: service_pb2.CancelJobRequest, left_s: float) -> bytes:
+        await Leadership(self._raft_group.consensus).confirm(left_s / 2)
+        group, reader = self._group(request.group, "cancelling a job"), self._raft_group.reader
+        if group.kind != entry_pb2.GROUP_QUEUE:
+            raise Refusal(Reason.BAD_REQUEST, f"group {group.name} is not a queue")
+        place, offset = reader.place(request.topic, request.partition, request.topic_id), request.offset
+        if offset >= (end := place.partition.next_offset):
+            problem = f"{request.topic}/{place.number} has no job at offset {offset}: it ends at {end}"
+            raise Refusal(Reason.BAD_REQUEST, problem)
+        lanes = TimerLanes(self._raft_group, group, place.topic)
+        if place.topic.topic_id not in group.topics or lanes.ownership.offset(place.number) is None:
+            if group.settings.WhichOneof("start"):
+                raise Refusal(Reason.BAD_REQUEST, f"queue {group.name} has not begun to read {request.topic}")
+            await lanes.begin()
+        move = await _cancellation(lanes, place.number, offset)
+        if move is not None:
+            await lanes.commit(move)
+        return pb.CancelJobResponse(cancelled=move is not None, token=self._token).SerializeToString()
+
+    # Redriving.
+
+    async def _redrive(self, request: service_pb2.RedriveRequest, call: Call, left_s: float) -> bytes:
+        await Leadership(self._raft_group.consensus).confirm(left_s / 2)
+        group, response = self._group(request.group, "this redrive"), pb.RedriveResponse(rest=request.rest)
+        if (letters := self._machine.topics.with_id(group.settings.dead_letters)) is not None:
+            call.caller.require(letters.name)
+            progress = await self._progress(group, letters, call)
+            if not response.rest:
+                for number, each in enumerate(letters.partitions):
+                    response.rest.add(partition=number, first=0, end=each.stable_offset)
+            try:
+                await self._redrive_some(request, call, group, progress, response)
+            except Refusal as refusal:  # after a concurrent redrive or seek, the client repeats this range
+                if refusal.refused.reason not in (Reason.ALREADY_DONE, Reason.BUSY):
+                    raise
+            while response.rest and response.rest[-1].first >= response.rest[-1].end:
+                del response.rest[-1]
+        else:
+            del response.rest[:]
+        response.token = self._token
+        return response.SerializeToString()
+
+    async def _progress(self, group: Group, letters: Topic, call: Call) -> TimerLanes:
+        """Return the queue whose jobs are the dead letters of `group`. A redrive completes them."""
+        name = f"{group.name}.redrive"
+        settings = entry_pb2.GroupSettings(expires_after_ms=0)
+        wanted = entry_pb2.CreateGroup(name=name, kind=entry_pb2.GROUP_QUEUE, settings=settings)
+        progress = TimerLanes(
+            self._raft_group, await group_named(self._raft_group, wanted, call.caller, PROPOSAL_S), letters
+        )
+        await progress.begin()
+        return progress
+
+    async def _redrive_some(
+        self,
+        request: service_pb2.RedriveRequest,
+        call: Call,
+        group: Group,
+        progress: TimerLanes,
+        response: service_pb2.RedriveResponse,
+    ) -> None:
+        """Redrive the first letters in the response's last range, remove them from it, and count them."""
+        rest = response.rest[-1]
+        place = self._raft_group.reader.place(progress.topic.name, rest.partition, progress.topic.topic_id)
+        first = max(rest.first, progress.ownership.offset(place.number) or 0, place.partition.start_offset)
+        offsets = range(first, min(rest.end, place.partition.stable_offset, first + TIMERS_MAX))
+        if not offsets:
+            rest.first = rest.end
+            return
+        batches, following = await read_batches(self._raft_group, place, offsets, _READ_BYTES)
+        where = AckTarget(progress.group.group_id, place.key, progress.ownership.granted_at[place.number])
+        unwanted = {
+            each for each in range(first, following) if progress.ownership.is_open(place.number, each)
+        }
+        chosen: dict[int, list[tuple[int, Timer]]] = {}
+        for batch in batches:
+            for position, record in enumerate(batch.columns.records()):
+                origin, offset = Origin.of(record.headers), batch.offset(position)
+                if offset not in unwanted or origin is None or origin.group != group.name:
+                    continue
+                unwanted.remove(offset)
+                if _is_selected(request, record, origin, (place.topic.name, place.number, offset)):
+                    topic = self._target(origin, call)
+                    if timer := await self._timer(group, topic, origin, batch):
+                        chosen.setdefault(topic.topic_id, []).append((offset, timer))
+                    else:
+                        await self._send_again(group, topic, origin, record, _done(where, [offset]))
+                        response.count += 1
+        for topic_id, jobs in chosen.items():
+            await self._reopen(group, topic_id, jobs, where)
+            response.count += len(jobs)
+        if unwanted and not (request.HasField("key") or request.HasField("position")):
+            await propose_one(self._raft_group, _done(where, sorted(unwanted)), PROPOSAL_S)
+        rest.first = following
+
+    def _target(self, origin: Origin, call: Call) -> Topic:
+        """Return the topic of a dead letter's job. Anyone who may write letters can name any topic."""
+        call.caller.require(origin.topic)
+        require_changeable(call.caller, self._machine, origin.topic)
+        return self._raft_group.reader.topic(origin.topic)
+
+    async def _timer(self, group: Group, topic: Topic, origin: Origin, letter: ReadBatch) -> Timer | None:
+        """Return a timer that reopens a dead letter's job now, or None if the job's record is gone."""
+        ownership = group.topics.get(topic.topic_id)
+        if (
+            ownership is None
+            or letter.row.raft_index < topic.topic_id
+            or not 0 <= origin.partition < len(ownership)
+        ):
+            return None
+        place = TopicPartition(topic, origin.partition)
+        if not place.partition.start_offset <= origin.offset < place.partition.stable_offset:
+            return None
+        if await self._manager.is_gap(group.name, place, origin.offset):
+            return None
+        return Timer(place.number, origin.offset, ownership.granted_at[place.number], 0, 0, 0)
+
+    async def _reopen(
+        self, group: Group, topic_id: int, jobs: list[tuple[int, Timer]], where: AckTarget
+    ) -> None:
+        if (topic := self._machine.topics.with_id(topic_id)) is None:
+            raise Refusal(Reason.BUSY, "the topic of the jobs was deleted meanwhile; retry")
+        lanes, timers = TimerLanes(self._raft_group, group, topic), [timer for _, timer in jobs]
+        (move := lanes.move()).redriven = len(timers)
+        for timer in timers:
+            part_of(move, timer.partition, timer.granted_at).redriven += 1
+        await lanes.commit(move, timers, [_done(where, [offset for offset, _ in jobs])])
+
+    async def _send_again(
+        self, group: Group, topic: Topic, origin: Origin, letter: Record, done: entry_pb2.Operation
+    ) -> None:
+        """Append a dead letter to its job's topic as a new job, for this queue alone."""
+        headers = [each for each in letter.headers if not each[0].startswith(dead_letters.PREFIX)]
+        job = replace(letter, headers=(*headers, Delay(0, topic.name, group.name).header))
+        append, body = append_of(topic, max(0, origin.partition), job)
+        append.batch.has_delays = True
+        operations = [entry_pb2.Operation(append=append), done]
+        if topic.topic_id in group.topics:
+            move = entry_pb2.MoveJobs(group_id=group.group_id, topic_id=topic.topic_id, redriven=1)
+            operations.append(entry_pb2.Operation(move_jobs=move))
+        proposal = proposal_of(self._raft_group, operations, (body,))
+        results_of((await self._raft_group.consensus.propose(proposal, PROPOSAL_S)).result)
+
+
+async def _cancellation(lanes: TimerLanes, number: int, offset: int) -> entry_pb2.MoveJobs | None:
+    """Return the operation that cancels a job, or None if it is neither open nor waiting."""
+    move = lanes.move()
+    if not lanes.ownership.is_open(number, offset) and offset >= lanes.ownership.waiting(number).lowest:
+        # A timer only moves to the end of its lane or of a lower one, so this order cannot miss it.
+        async for batch, timer in lanes.pending(reversed(range(PARTITIONS))):
+            if (timer.partition, timer.offset) == (number, offset):
+                move.lane, move.read_from = batch.lane, batch.offset
+                part_of(move, number, timer.granted_at).cancelled_timers.append(offset)
+                return move
+    if not lanes.ownership.is_open(number, offset):  # it may have been reopened during the search
+        return None
+    part_of(move, number, lanes.ownership.granted_at[number]).cancelled.append(offset)
+    return move
+
+
+def _is_selected(
+    request: service_pb2.RedriveRequest, letter: Record, origin: Origin, own: tuple[str, int, int]
+) -> bool:
+    if request.HasField("key") and letter.key != request.key:
+        return False
+    wanted = request.position.topic, request.position.partition, request.position.offset
+    return not request.HasField("position") or wanted in (
+        own,
+        (origin.topic, origin.partition, origin.offset),
+    )
+
+
+def _done(where: AckTarget, offsets: list[int]) -> entry_pb2.Operation:
+    """Return the operation that completes dead letters. Of two concurrent redrives, one is refused."""
+    done = Settled()
+    for offset in offsets:
+        done.add((offset, offset + 1))
+    settle = where.settle_runs(done.runs)
+    settle.require_open = True
+    return entry_pb2.Operation(settle=settle)

@@ -1,0 +1,255 @@
+"""JobScheduler: gives timers to the jobs that must wait, and reopens the jobs when they are due.
+
+It proposes, and node/machine/group/job_moves.py decides. Each step is one atomic command, which is refused if
+the queue has changed meanwhile, so a failed step is simply repeated. Delays are measured in elapsed time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any, Final, TypeAlias
+
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.machine.group.job_moves import MAX_CANCELLED
+from quorumlog.node.machine.group.settled import Settled
+from quorumlog.node.raft_group.proposals import PROPOSAL_S
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.reading.selection import TopicPartition
+from quorumlog.node.service.group.assignors import PartitionKey
+from quorumlog.node.service.group.queue.ack_batcher import AckTarget
+from quorumlog.node.service.group.queue.dispatcher import Dispatcher
+from quorumlog.node.service.group.queue.queue_partition import QueuePartition
+from quorumlog.node.service.group.queue.records import read_batches
+from quorumlog.node.service.group.queue.timer_lanes import TIMERS_MAX, Timer, TimerLanes, part_of
+from quorumlog.proto import entry_pb2
+from quorumlog.proto.batch import BatchError
+from quorumlog.proto.delays import PARTITIONS, READY, Delay
+from quorumlog.proto.features import Feature
+from quorumlog.proto.reason import Reason
+from quorumlog.raft.base.errors import RaftError
+from quorumlog.storage.errors import StorageError
+
+REOPENED_MAX: Final = 1_024  # of one queue and topic; further due jobs stay in lane 0
+_READ_BYTES: Final = 256 * 1024
+_RETRY_S: Final = 0.2
+_SWEEP_PAUSE_S: Final = 2.0  # at least, and ten times as long as the last sweep took
+
+_Work: TypeAlias = Coroutine[Any, Any, None]
+# A group id, a topic id, and the partition whose jobs get timers, or None for the move of the topic's timers.
+_Key: TypeAlias = tuple[int, int, int | None]
+
+
+class JobScheduler:
+    """Runs at most one step for each partition of a queue, and one for the timers of each of its topics."""
+
+    def __init__(
+        self,
+        raft_group: RaftGroup,
+        clock: Callable[[], float],
+        spawn: Callable[[_Work], asyncio.Task[None]],
+        wake: Callable[[int], None],
+    ) -> None:
+        """`spawn` runs a task and logs its errors. `wake` asks for a queue's next dispatch."""
+        self.problems: dict[_Key, str] = {}  # why the last step failed, if it did
+        self._raft_group = raft_group
+        self._machine = raft_group.machine
+        self._clock = clock
+        self._spawn = spawn
+        self._wake = wake
+        self._running: set[_Key] = set()
+        self._sweeps_s: dict[tuple[int, int], float] = {}  # when a queue may next move all timers of a topic
+
+    def advance(self, dispatcher: Dispatcher) -> None:
+        """After a dispatch, give timers to the jobs that need one, and reopen due jobs if there is space."""
+        for place in dispatcher.to_schedule if self._machine.has(Feature.JOB_TIMERS) else ():
+            if (key := (dispatcher.group.group_id, *place)) not in self._running:
+                self._start(key, self._park(dispatcher, place))
+        self.move_timers(dispatcher, [READY])
+
+    def move_timers(self, dispatcher: Dispatcher, among: Sequence[int]) -> None:
+        """Move the timers in these lanes that are due to."""
+        for topic_id in dispatcher.timed_topics:
+            key, lanes = (dispatcher.group.group_id, topic_id, None), self._lanes(dispatcher, topic_id)
+            if lanes is None or key in self._running:
+                continue
+            if len(among) > 1 and self._needs_sweep(lanes):
+                self._start(key, self._sweep(lanes))
+            elif due := [lane for lane in among if _is_due(lanes, lane)]:
+                self._start(key, self._move_due(lanes, due))
+
+    def is_busy(self, group_id: int) -> bool:
+        """Return whether a step is running that may make more jobs of a queue ready."""
+        return any(key[0] == group_id for key in self._running)
+
+    def forget(self, group_id: int) -> None:
+        """Drop everything about a deleted queue."""
+        self.problems = {key: each for key, each in self.problems.items() if key[0] != group_id}
+        self._sweeps_s = {key: each for key, each in self._sweeps_s.items() if key[0] != group_id}
+
+    def _lanes(self, dispatcher: Dispatcher, topic_id: int) -> TimerLanes | None:
+        topic = self._machine.topics.with_id(topic_id)
+        return (
+            None
+            if topic is None or topic_id not in dispatcher.group.topics
+            else TimerLanes(self._raft_group, dispatcher.group, topic)
+        )
+
+    def _start(self, key: _Key, work: _Work) -> None:
+        def ended(_task: object) -> None:
+            work.close()  # in case the task was cancelled before it began
+            self._running.discard(key)
+            self._wake(key[0])
+
+        self._running.add(key)
+        self._spawn(self._step(key, work)).add_done_callback(ended)
+
+    async def _step(self, key: _Key, work: _Work) -> None:
+        try:
+            await work
+        except Exception as error:
+            is_passing = isinstance(error, RaftError) or (
+                isinstance(error, Refusal) and error.refused.reason in (Reason.BUSY, Reason.UNKNOWN_TOPIC)
+            )
+            if not is_passing:
+                self.problems[key] = str(error)
+            await asyncio.sleep(_RETRY_S)
+            if not isinstance(error, StorageError | BatchError):
+                raise
+        else:
+            self.problems.pop(key, None)
+
+    # Giving jobs timers.
+
+    async def _park(self, dispatcher: Dispatcher, place: PartitionKey) -> None:
+        lanes, partition = self._lanes(dispatcher, place[0]), dispatcher.partitions.get(place)
+        if lanes is None or partition is None:
+            return
+        if retries := partition.hold_back_retries(self._clock(), PROPOSAL_S, TIMERS_MAX):
+            number, granted_at = place[1], partition.granted_at
+            timers = [
+                Timer(number, offset, granted_at, attempts, ready_ms, math.ceil(wait_s * 1000))
+                for offset, attempts, ready_ms, wait_s in retries
+            ]
+            await _give_timers(lanes, timers)
+        elif unchecked := dispatcher.unchecked(place):
+            await self._read_ahead(lanes, place[1], partition, unchecked)
+        else:  # its crowding ends only when workers complete jobs
+            await asyncio.sleep(_RETRY_S)
+
+    async def _read_ahead(
+        self, lanes: TimerLanes, number: int, partition: QueuePartition, offsets: range
+    ) -> None:
+        """Give timers to the next delayed jobs, and pass those of other queues."""
+        group, topic, stopwatch = lanes.group, lanes.topic, self._raft_group.stopwatch
+        batches, following = await read_batches(
+            self._raft_group, TopicPartition(topic, number), offsets, _READ_BYTES
+        )
+        timers, foreign = [], Settled()
+        delays = (
+            (batch, position, delay)
+            for batch in batches
+            for position, headers in batch.columns.headers.items()
+            if (delay := Delay.of(headers, topic.name)) and partition.is_untouched(batch.offset(position))
+        )
+        for count, (batch, position, delay) in enumerate(delays):
+            offset, row, parts = batch.offset(position), batch.row, batch.columns.parts
+            if count == TIMERS_MAX:
+                following = offset
+                break
+            if parts is None:
+                waited_ms = stopwatch.since_entry_ms(row.raft_index, row.append_time_ms)
+            else:
+                waited_ms = stopwatch.since_time_ms(
+                    parts.times_at([offset - row.base_offset], row.append_time_ms)[0]
+                )
+            if delay.queue not in ("", group.name):
+                foreign.add((offset, offset + 1))
+            elif delay.delay_ms > waited_ms or group.settings.max_age_ms:  # its age counts from its reopening
+                timers.append(
+                    Timer(number, offset, partition.granted_at, 0, 0, max(0, delay.delay_ms - waited_ms))
+                )
+        if timers or foreign:
+            settle = AckTarget(group.group_id, (topic.topic_id, number), partition.granted_at).settle_runs(
+                foreign.runs
+            )
+            await _give_timers(lanes, timers, [entry_pb2.Operation(settle=settle)] if foreign else [])
+        partition.checked = following
+
+    # Moving timers.
+
+    async def _move_due(self, lanes: TimerLanes, due: list[int]) -> None:
+        for lane in due:
+            while _is_due(lanes, lane) and await _move(lanes, lane):
+                pass
+
+    def _needs_sweep(self, lanes: TimerLanes) -> bool:
+        """Return whether timers of deleted or cancelled jobs should be dropped before their turn."""
+        timers, partitions = lanes.ownership.timers, lanes.topic.partitions
+        if timers is None or self._clock() < self._sweeps_s.get(
+            (lanes.group.group_id, lanes.topic.topic_id), 0
+        ):
+            return False
+        waiting = timers.waiting
+        if sum(len(each.cancelled) for each in waiting.values()) >= MAX_CANCELLED // 4:
+            return True
+        return any(
+            each.count and each.lowest < partitions[number].start_offset for number, each in waiting.items()
+        )
+
+    async def _sweep(self, lanes: TimerLanes) -> None:
+        """Move every timer once. Those that are due still come first."""
+        began_s = self._clock()
+        try:
+            for lane, end in [(lane, lanes.unread(lane).stop) for lane in range(PARTITIONS)]:
+                while lanes.unread(lane).start < end and await _move(lanes, lane, until=end):
+                    await self._move_due(lanes, list(range(PARTITIONS)))
+        finally:
+            pause_s = max(_SWEEP_PAUSE_S, 10 * (self._clock() - began_s))
+            self._sweeps_s[lanes.group.group_id, lanes.topic.topic_id] = self._clock() + pause_s
+
+
+async def _give_timers(
+    lanes: TimerLanes, timers: list[Timer], together: list[entry_pb2.Operation] | None = None
+) -> None:
+    move = lanes.move()
+    for timer in timers:
+        part_of(move, timer.partition, timer.granted_at).parked.append(timer.offset)
+    await lanes.commit(move, timers, together or ())
+
+
+def _space(lanes: TimerLanes) -> int:
+    """Return how many more jobs may be reopened."""
+    return REOPENED_MAX - sum(len(each.reopened) for each in lanes.ownership.settled.values())
+
+
+def _is_due(lanes: TimerLanes, lane: int) -> bool:
+    if lane == READY:  # in steps of a useful size
+        return bool(lanes.unread(lane)) and _space(lanes) >= REOPENED_MAX // 2
+    return lanes.may_be_due(lane)
+
+
+async def _move(lanes: TimerLanes, lane: int, until: int = 0) -> bool:
+    """Move the first timers of a lane that are due to, or that lie before `until`. Return whether any has."""
+    move = lanes.move()
+    move.lane, move.read_from = lane, lanes.unread(lane).start
+    batches, move.read_until = await lanes.read(lane, move.read_from)
+    space = _space(lanes) if lane == READY or not lanes.unread(READY) else 0  # lane 0 has the older ones
+    kept = []
+    for batch in batches:
+        if not (batch.may_move or batch.offset < until):
+            move.read_until = batch.offset
+            break
+        for timer in filter(lanes.is_valid, batch.timers):
+            is_ended = lanes.is_ended(timer)
+            if is_ended or (not timer.wait_ms and space > 0):
+                space -= not is_ended
+                ended = part_of(move, timer.partition, timer.granted_at).ended
+                ended.add(offset=timer.offset, attempts=timer.attempts, ready_ms=timer.ready_ms)
+            else:
+                kept.append(timer)
+    if move.read_until <= move.read_from:
+        return False
+    await lanes.commit(move, kept)
+    return True

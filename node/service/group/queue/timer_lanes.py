@@ -1,0 +1,193 @@
+"""TimerLanes: reads and writes the timers of one queue for one topic. proto/delays.py describes them."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import AsyncGenerator, Iterable, Sequence
+from contextlib import suppress
+from itertools import starmap
+from typing import Final, NamedTuple
+
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.ownership import Ownership
+from quorumlog.node.machine.topics import Topic, unknown_id
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, propose_one, results_of
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.reading.selection import TopicPartition
+from quorumlog.node.service.group.queue.records import read_batches
+from quorumlog.proto import entry_pb2
+from quorumlog.proto.batch import Record, encode_batch
+from quorumlog.proto.delays import PARTITIONS, READY, lane_of, stay_ms, timer_topic_of
+from quorumlog.proto.reason import Reason
+from quorumlog.storage.format.offset_index import BatchRow
+
+_TIMER: Final = struct.Struct("<IQQIqQ")  # the fields of Timer; a record's value has one after the other
+TIMERS_MAX: Final = 512  # in one record, and about as many in one command
+_READ_BYTES: Final = TIMERS_MAX * _TIMER.size
+
+
+class Timer(NamedTuple):
+    """Says when to reopen a job."""
+
+    partition: int
+    offset: int
+    granted_at: int  # of the partition; a seek changes that, and so ends the timer
+    attempts: int  # that have failed
+    ready_ms: int  # see EndedTimer
+    wait_ms: int
+
+
+class TimerBatch(NamedTuple):
+    """The timers of one record, each with the time that it has left now."""
+
+    lane: int
+    offset: int
+    may_move: bool  # it has stayed in its lane for long enough
+    timers: list[Timer]
+
+
+class TimerLanes:
+    """A view of the current state, for the leader. Its methods raise Refusal and raft.errors."""
+
+    def __init__(self, raft_group: RaftGroup, group: Group, topic: Topic) -> None:
+        self.group = group
+        self.topic = topic
+        self._raft_group = raft_group
+        self._name = timer_topic_of(group.group_id, topic.topic_id)
+
+    @property
+    def ownership(self) -> Ownership:
+        """The queue's state for the topic."""
+        if (ownership := self.group.topics.get(self.topic.topic_id)) is None:
+            raise Refusal.of(unknown_id(self.topic.topic_id))
+        return ownership
+
+    def unread(self, lane: int) -> range:
+        """Return the offsets of a lane's records that the queue has not read."""
+        lanes, timers = self._raft_group.machine.topics.named(self._name), self.ownership.timers
+        if lanes is None or timers is None:
+            return range(0)
+        return range(timers.heads[lane], lanes.partitions[lane].next_offset)
+
+    def may_be_due(self, lane: int) -> bool:
+        """Return False if a lane's first timer need not move yet. It does no I/O."""
+        lanes, unread = self._raft_group.machine.topics.named(self._name), self.unread(lane)
+        if lanes is None or not unread:
+            return False
+        offset_indexes = self._raft_group.machine.offset_indexes
+        first = self._raft_group.reader.look_up_now(
+            lambda: offset_indexes.rows(lanes.topic_id, lane, unread.start, 0, 1)
+        )
+        return not first or self._waited_ms(first[0][1]) >= _stay_ms(lane, first[0][1])
+
+    def is_valid(self, timer: Timer) -> bool:
+        """Return whether a timer is from after the last seek of its partition."""
+        return self.ownership.granted_at[timer.partition] == timer.granted_at
+
+    def is_ended(self, timer: Timer) -> bool:
+        """Return whether a timer's job is cancelled or deleted."""
+        is_deleted = timer.offset < self.topic.partitions[timer.partition].start_offset
+        return is_deleted or timer.offset in self.ownership.waiting(timer.partition).cancelled
+
+    async def read(self, lane: int, first: int) -> tuple[list[TimerBatch], int]:
+        """Return some records of a lane from `first` on, and the next offset. It also raises StorageError."""
+        if (lanes := self._raft_group.machine.topics.named(self._name)) is None:
+            raise Refusal.of(unknown_id(self.topic.topic_id))
+        partition = lanes.partitions[lane]
+        offsets = range(max(first, partition.start_offset), partition.next_offset)
+        if not offsets:
+            return [], offsets.stop
+        read, following = await read_batches(
+            self._raft_group, TopicPartition(lanes, lane), offsets, _READ_BYTES
+        )
+        batches = []
+        for row, columns in read:
+            waited_ms = self._waited_ms(row)
+            stored = _TIMER.iter_unpack(b"".join(filter(None, columns.values)))
+            timers = [Timer(*each[:-1], max(0, each[-1] - waited_ms)) for each in stored]
+            batches.append(TimerBatch(lane, row.base_offset, waited_ms >= _stay_ms(lane, row), timers))
+        return batches, following
+
+    async def pending(self, lanes: Iterable[int]) -> AsyncGenerator[tuple[TimerBatch, Timer], None]:
+        """Yield the timers of the jobs that wait in these lanes, and of those that arrive meanwhile."""
+        for lane in lanes:
+            offset = 0
+            while (offset := max(offset, self.unread(lane).start)) < self.unread(lane).stop:
+                batches, offset = await self.read(lane, offset)
+                for batch in batches:
+                    for timer in batch.timers:
+                        if self.is_valid(timer) and not self.is_ended(timer):
+                            yield batch, timer
+
+    def move(self) -> entry_pb2.MoveJobs:
+        """Return an operation that changes nothing yet."""
+        return entry_pb2.MoveJobs(group_id=self.group.group_id, topic_id=self.topic.topic_id)
+
+    async def begin(self) -> None:
+        """Give the queue the start offset of each partition in which it has no offset."""
+        ownership = self.group.topics.get(self.topic.topic_id)
+        if ownership is None or not all(ownership.offsets):
+            (move := self.move()).begins = True
+            await self.commit(move)
+
+    async def commit(
+        self,
+        move: entry_pb2.MoveJobs,
+        timers: Sequence[Timer] = (),
+        together: Sequence[entry_pb2.Operation] = (),
+    ) -> None:
+        """Replicate one command that appends `timers`, applies `move`, and then the operations `together`."""
+        by_lane: dict[int, list[Timer]] = {}
+        for timer in timers:
+            by_lane.setdefault(lane := lane_of(timer.wait_ms), []).append(timer)
+            moved = part_of(move, timer.partition, timer.granted_at)
+            moved.lowest = min(moved.lowest, timer.offset) if moved.HasField("lowest") else timer.offset
+            if lane == READY:
+                moved.due.append(timer.offset)
+        topic_id = await self._created() if timers else 0
+        operations, bodies = [], []
+        for lane, own in sorted(by_lane.items()):
+            for first in range(0, len(own), TIMERS_MAX):
+                some = own[first : first + TIMERS_MAX]
+                value = b"".join(starmap(_TIMER.pack, some))
+                header, body = encode_batch([Record(value, timestamp_ms=self._raft_group.machine.time_ms)])
+                header.last_timestamp_ms += max(each.wait_ms for each in some)
+                append = entry_pb2.Append(topic_id=topic_id, partition=lane, batch=header)
+                operations.append(entry_pb2.Operation(append=append))
+                bodies.append(body)
+        operations += [entry_pb2.Operation(move_jobs=move), *together]
+        proposal = proposal_of(self._raft_group, operations, tuple(bodies))
+        results_of((await self._raft_group.consensus.propose(proposal, PROPOSAL_S)).result)
+
+    async def _created(self) -> int:
+        topics = self._raft_group.machine.topics
+        if topics.named(self._name) is None:
+            await create_lanes(self._raft_group, self._name, PROPOSAL_S)
+        if (lanes := topics.named(self._name)) is None:  # its queue or topic was deleted
+            raise Refusal.of(unknown_id(self.topic.topic_id))
+        return lanes.topic_id
+
+    def _waited_ms(self, row: BatchRow) -> int:
+        return self._raft_group.stopwatch.since_entry_ms(row.raft_index, row.append_time_ms)
+
+
+async def create_lanes(raft_group: RaftGroup, name: str, timeout_s: float) -> None:
+    """Create a hidden topic, unless it exists. Raises Refusal, raft.errors."""
+    creation = entry_pb2.Operation(create_topic=entry_pb2.CreateTopic(name=name, partitions=PARTITIONS))
+    try:
+        await propose_one(raft_group, creation, timeout_s, solo=True)
+    except Refusal as refusal:
+        if refusal.refused.reason is not Reason.TOPIC_EXISTS:
+            raise
+
+
+def part_of(move: entry_pb2.MoveJobs, partition: int, granted_at: int) -> entry_pb2.MovedJobs:
+    """Return the part of an operation that is about one partition, adding it if necessary."""
+    with suppress(StopIteration):
+        return next(each for each in reversed(move.partitions) if each.partition == partition)
+    return move.partitions.add(partition=partition, granted_at=granted_at)
+
+
+def _stay_ms(lane: int, row: BatchRow) -> int:
+    return stay_ms(lane, row.last_timestamp_ms - row.first_timestamp_ms)
