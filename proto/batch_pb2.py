@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bquorumlog/proto/batch.proto\x12\x0cquorumlog.v1\"\xbd\x02\n\x0b\x42\x61tchHeader\x12\x10\n\x08\x65ncoding\x18\x01 \x01(\r\x12\"\n\x05\x63odec\x18\x02 \x01(\x0e\x32\x13.quorumlog.v1.Codec\x12\r\n\x05\x63ount\x18\x03 \x01(\r\x12\x0c\n\x04span\x18\x04 \x01(\r\x12\x1a\n\x12\x66irst_timestamp_ms\x18\x05 \x01(\x12\x12\x19\n\x11last_timestamp_ms\x18\x06 \x01(\x12\x12\x13\n\x0bproducer_id\x18\x07 \x01(\x04\x12\x16\n\x0eproducer_epoch\x18\x08 \x01(\r\x12\x10\n\x08sequence\x18\t \x01(\r\x12\x13\n\x0b\x62ody_crc32c\x18\n \x01(\x07\x12\x11\n\tbody_size\x18\x0b \x01(\r\x12\x19\n\roffset_deltas\x18\x0c \x03(\rB\x02\x18\x01\x12\x0e\n\x06key_id\x18\r \x01(\x07\x12\x12\n\nhas_delays\x18\x0e \x01(\x08\"\xd9\x01\n\tBatchBody\x12\x0e\n\x06values\x18\x01 \x03(\x0c\x12\x0c\n\x04keys\x18\x02 \x03(\x0c\x12\x18\n\x10timestamp_deltas\x18\x03 \x03(\x12\x12\x13\n\x0bnull_values\x18\x04 \x03(\r\x12\x11\n\tnull_keys\x18\x05 \x03(\r\x12,\n\x07headers\x18\x06 \x03(\x0b\x32\x1b.quorumlog.v1.RecordHeaders\x12\x15\n\roffset_deltas\x18\x07 \x03(\r\x12\'\n\x05parts\x18\x08 \x01(\x0b\x32\x18.quorumlog.v1.BatchParts\"f\n\nBatchParts\x12\x14\n\x0coffset_steps\x18\x01 \x03(\r\x12\r\n\x05spans\x18\x02 \x03(\r\x12\x19\n\x11\x61ppend_time_steps\x18\x03 \x03(\x04\x12\x18\n\x10raft_index_steps\x18\x04 \x03(\x12\"U\n\rRecordHeaders\x12\x10\n\x08position\x18\x01 \x01(\r\x12\r\n\x05names\x18\x02 \x03(\t\x12\x0e\n\x06values\x18\x03 \x03(\x0c\x12\x13\n\x0bnull_values\x18\x04 \x03(\r*6\n\x05\x43odec\x12\x0e\n\nCODEC_NONE\x10\x00\x12\r\n\tCODEC_LZ4\x10\x01\x12\x0e\n\nCODEC_ZSTD\x10\x02\x42\x1c\x42\x05\x42\x61tchZ\x13quorumlog/servicepbb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bquorumlog/proto/batch.proto\x12\x0cquorumlog.v1\"\xbb\x02\n\x0b\x42\x61tchHeader\x12\x10\n\x08\x65ncoding\x18\x01 \x01(\r\x12\"\n\x05\x63odec\x18\x02 \x01(\x0e\x32\x13.quorumlog.v1.Codec\x12\r\n\x05\x63ount\x18\x03 \x01(\r\x12\x0c\n\x04span\x18\x04 \x01(\r\x12\x1a\n\x12\x66irst_timestamp_ms\x18\x05 \x01(\x12\x12\x19\n\x11last_timestamp_ms\x18\x06 \x01(\x12\x12\x13\n\x0bproducer_id\x18\x07 \x01(\x04\x12\x16\n\x0eproducer_epoch\x18\x08 \x01(\r\x12\x10\n\x08sequence\x18\t \x01(\r\x12\x13\n\x0b\x62ody_crc32c\x18\n \x01(\x07\x12\x11\n\tbody_size\x18\x0b \x01(\r\x12\x19\n\roffset_deltas\x18\x0c \x03(\rB\x02\x18\x01\x12\x0e\n\x06key_id\x18\r \x01(\x07\x12\x10\n\x08\x63ontents\x18\x0e \x01(\r\"\xd9\x01\n\tBatchBody\x12\x0e\n\x06values\x18\x01 \x03(\x0c\x12\x0c\n\x04keys\x18\x02 \x03(\x0c\x12\x18\n\x10timestamp_deltas\x18\x03 \x03(\x12\x12\x13\n\x0bnull_values\x18\x04 \x03(\r\x12\x11\n\tnull_keys\x18\x05 \x03(\r\x12,\n\x07headers\x18\x06 \x03(\x0b\x32\x1b.quorumlog.v1.RecordHeaders\x12\x15\n\roffset_deltas\x18\x07 \x03(\r\x12\'\n\x05parts\x18\x08 \x01(\x0b\x32\x18.quorumlog.v1.BatchParts\"f\n\nBatchParts\x12\x14\n\x0coffset_steps\x18\x01 \x03(\r\x12\r\n\x05spans\x18\x02 \x03(\r\x12\x19\n\x11\x61ppend_time_steps\x18\x03 \x03(\x04\x12\x18\n\x10raft_index_steps\x18\x04 \x03(\x12\"U\n\rRecordHeaders\x12\x10\n\x08position\x18\x01 \x01(\r\x12\r\n\x05names\x18\x02 \x03(\t\x12\x0e\n\x06values\x18\x03 \x03(\x0c\x12\x13\n\x0bnull_values\x18\x04 \x03(\r*6\n\x05\x43odec\x12\x0e\n\nCODEC_NONE\x10\x00\x12\r\n\tCODEC_LZ4\x10\x01\x12\x0e\n\nCODEC_ZSTD\x10\x02*E\n\x0c\x42\x61tchContent\x12\x11\n\rPLAIN_RECORDS\x10\x00\x12\x10\n\x0c\x44\x45LAYED_JOBS\x10\x01\x12\x10\n\x0c\x44\x45\x41\x44_LETTERS\x10\x02\x42\x1c\x42\x05\x42\x61tchZ\x13quorumlog/servicepbb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,14 +34,16 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._serialized_options = b'B\005BatchZ\023quorumlog/servicepb'
   _globals['_BATCHHEADER'].fields_by_name['offset_deltas']._loaded_options = None
   _globals['_BATCHHEADER'].fields_by_name['offset_deltas']._serialized_options = b'\030\001'
-  _globals['_CODEC']._serialized_start=776
-  _globals['_CODEC']._serialized_end=830
+  _globals['_CODEC']._serialized_start=774
+  _globals['_CODEC']._serialized_end=828
+  _globals['_BATCHCONTENT']._serialized_start=830
+  _globals['_BATCHCONTENT']._serialized_end=899
   _globals['_BATCHHEADER']._serialized_start=46
-  _globals['_BATCHHEADER']._serialized_end=363
-  _globals['_BATCHBODY']._serialized_start=366
-  _globals['_BATCHBODY']._serialized_end=583
-  _globals['_BATCHPARTS']._serialized_start=585
-  _globals['_BATCHPARTS']._serialized_end=687
-  _globals['_RECORDHEADERS']._serialized_start=689
-  _globals['_RECORDHEADERS']._serialized_end=774
+  _globals['_BATCHHEADER']._serialized_end=361
+  _globals['_BATCHBODY']._serialized_start=364
+  _globals['_BATCHBODY']._serialized_end=581
+  _globals['_BATCHPARTS']._serialized_start=583
+  _globals['_BATCHPARTS']._serialized_end=685
+  _globals['_RECORDHEADERS']._serialized_start=687
+  _globals['_RECORDHEADERS']._serialized_end=772
 # @@protoc_insertion_point(module_scope)

@@ -12,12 +12,21 @@ class Codec(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     CODEC_NONE: _ClassVar[Codec]
     CODEC_LZ4: _ClassVar[Codec]
     CODEC_ZSTD: _ClassVar[Codec]
+
+class BatchContent(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    PLAIN_RECORDS: _ClassVar[BatchContent]
+    DELAYED_JOBS: _ClassVar[BatchContent]
+    DEAD_LETTERS: _ClassVar[BatchContent]
 CODEC_NONE: Codec
 CODEC_LZ4: Codec
 CODEC_ZSTD: Codec
+PLAIN_RECORDS: BatchContent
+DELAYED_JOBS: BatchContent
+DEAD_LETTERS: BatchContent
 
 class BatchHeader(_message.Message):
-    __slots__ = ("encoding", "codec", "count", "span", "first_timestamp_ms", "last_timestamp_ms", "producer_id", "producer_epoch", "sequence", "body_crc32c", "body_size", "offset_deltas", "key_id", "has_delays")
+    __slots__ = ("encoding", "codec", "count", "span", "first_timestamp_ms", "last_timestamp_ms", "producer_id", "producer_epoch", "sequence", "body_crc32c", "body_size", "offset_deltas", "key_id", "contents")
     ENCODING_FIELD_NUMBER: _ClassVar[int]
     CODEC_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
@@ -31,7 +40,7 @@ class BatchHeader(_message.Message):
     BODY_SIZE_FIELD_NUMBER: _ClassVar[int]
     OFFSET_DELTAS_FIELD_NUMBER: _ClassVar[int]
     KEY_ID_FIELD_NUMBER: _ClassVar[int]
-    HAS_DELAYS_FIELD_NUMBER: _ClassVar[int]
+    CONTENTS_FIELD_NUMBER: _ClassVar[int]
     encoding: int
     codec: Codec
     count: int
@@ -45,8 +54,8 @@ class BatchHeader(_message.Message):
     body_size: int
     offset_deltas: _containers.RepeatedScalarFieldContainer[int]
     key_id: int
-    has_delays: bool
-    def __init__(self, encoding: _Optional[int] = ..., codec: _Optional[_Union[Codec, str]] = ..., count: _Optional[int] = ..., span: _Optional[int] = ..., first_timestamp_ms: _Optional[int] = ..., last_timestamp_ms: _Optional[int] = ..., producer_id: _Optional[int] = ..., producer_epoch: _Optional[int] = ..., sequence: _Optional[int] = ..., body_crc32c: _Optional[int] = ..., body_size: _Optional[int] = ..., offset_deltas: _Optional[_Iterable[int]] = ..., key_id: _Optional[int] = ..., has_delays: bool = ...) -> None: ...
+    contents: int
+    def __init__(self, encoding: _Optional[int] = ..., codec: _Optional[_Union[Codec, str]] = ..., count: _Optional[int] = ..., span: _Optional[int] = ..., first_timestamp_ms: _Optional[int] = ..., last_timestamp_ms: _Optional[int] = ..., producer_id: _Optional[int] = ..., producer_epoch: _Optional[int] = ..., sequence: _Optional[int] = ..., body_crc32c: _Optional[int] = ..., body_size: _Optional[int] = ..., offset_deltas: _Optional[_Iterable[int]] = ..., key_id: _Optional[int] = ..., contents: _Optional[int] = ...) -> None: ...
 
 class BatchBody(_message.Message):
     __slots__ = ("values", "keys", "timestamp_deltas", "null_values", "null_keys", "headers", "offset_deltas", "parts")

@@ -1169,7 +1169,7 @@ class ClockStep(_message.Message):
     def __init__(self, time_ms: _Optional[int] = ..., size_ms: _Optional[int] = ...) -> None: ...
 
 class TopicState(_message.Message):
-    __slots__ = ("topic_id", "name", "partitions", "created_ms", "settings", "thinned_at", "compacted_at", "restores", "written_at", "has_transactions", "has_grown", "delayed_ends")
+    __slots__ = ("topic_id", "name", "partitions", "created_ms", "settings", "thinned_at", "compacted_at", "restores", "written_at", "has_transactions", "has_grown", "delayed_ends", "has_dead_letters")
     class DelayedEndsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1189,6 +1189,7 @@ class TopicState(_message.Message):
     HAS_TRANSACTIONS_FIELD_NUMBER: _ClassVar[int]
     HAS_GROWN_FIELD_NUMBER: _ClassVar[int]
     DELAYED_ENDS_FIELD_NUMBER: _ClassVar[int]
+    HAS_DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     name: str
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionState]
@@ -1201,7 +1202,8 @@ class TopicState(_message.Message):
     has_transactions: bool
     has_grown: bool
     delayed_ends: _containers.ScalarMap[int, int]
-    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionState, _Mapping]]] = ..., created_ms: _Optional[int] = ..., settings: _Optional[_Union[TopicSettings, _Mapping]] = ..., thinned_at: _Optional[int] = ..., compacted_at: _Optional[int] = ..., restores: _Optional[_Iterable[_Union[RestoredEnds, _Mapping]]] = ..., written_at: _Optional[int] = ..., has_transactions: bool = ..., has_grown: bool = ..., delayed_ends: _Optional[_Mapping[int, int]] = ...) -> None: ...
+    has_dead_letters: bool
+    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionState, _Mapping]]] = ..., created_ms: _Optional[int] = ..., settings: _Optional[_Union[TopicSettings, _Mapping]] = ..., thinned_at: _Optional[int] = ..., compacted_at: _Optional[int] = ..., restores: _Optional[_Iterable[_Union[RestoredEnds, _Mapping]]] = ..., written_at: _Optional[int] = ..., has_transactions: bool = ..., has_grown: bool = ..., delayed_ends: _Optional[_Mapping[int, int]] = ..., has_dead_letters: bool = ...) -> None: ...
 
 class RestoredEnds(_message.Message):
     __slots__ = ("raft_index", "ends")

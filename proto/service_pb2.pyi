@@ -94,7 +94,7 @@ class RequestTraces(_message.Message):
     def __init__(self, traces: _Optional[_Iterable[_Union[BatchTrace, _Mapping]]] = ...) -> None: ...
 
 class TopicBatch(_message.Message):
-    __slots__ = ("topic", "partition", "header", "body", "expected_end", "has_largest_timestamp", "is_kafka", "topic_id", "partition_count", "is_well_formed")
+    __slots__ = ("topic", "partition", "header", "body", "expected_end", "has_largest_timestamp", "is_kafka", "topic_id", "partition_count", "is_well_formed", "read")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     HEADER_FIELD_NUMBER: _ClassVar[int]
@@ -105,6 +105,7 @@ class TopicBatch(_message.Message):
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_COUNT_FIELD_NUMBER: _ClassVar[int]
     IS_WELL_FORMED_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     header: _batch_pb2.BatchHeader
@@ -115,7 +116,8 @@ class TopicBatch(_message.Message):
     topic_id: int
     partition_count: int
     is_well_formed: bool
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., header: _Optional[_Union[_batch_pb2.BatchHeader, _Mapping]] = ..., body: _Optional[bytes] = ..., expected_end: _Optional[int] = ..., has_largest_timestamp: bool = ..., is_kafka: bool = ..., topic_id: _Optional[int] = ..., partition_count: _Optional[int] = ..., is_well_formed: bool = ...) -> None: ...
+    read: ReadValue
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., header: _Optional[_Union[_batch_pb2.BatchHeader, _Mapping]] = ..., body: _Optional[bytes] = ..., expected_end: _Optional[int] = ..., has_largest_timestamp: bool = ..., is_kafka: bool = ..., topic_id: _Optional[int] = ..., partition_count: _Optional[int] = ..., is_well_formed: bool = ..., read: _Optional[_Union[ReadValue, _Mapping]] = ...) -> None: ...
 
 class ProduceResponse(_message.Message):
     __slots__ = ("results", "correlation", "sync_policy", "throttled_ms", "base_offsets", "accepts_packed")
@@ -221,20 +223,32 @@ class JobSettle(_message.Message):
     def __init__(self, group_id: _Optional[int] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., granted_at: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class TransactGuard(_message.Message):
-    __slots__ = ("topic", "topic_id", "partition", "next_offset", "key", "partition_count")
+    __slots__ = ("topic", "topic_id", "partition", "next_offset", "key", "partition_count", "read")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     PARTITION_COUNT_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
     topic: str
     topic_id: int
     partition: int
     next_offset: int
     key: bytes
     partition_count: int
-    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., next_offset: _Optional[int] = ..., key: _Optional[bytes] = ..., partition_count: _Optional[int] = ...) -> None: ...
+    read: ReadValue
+    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., next_offset: _Optional[int] = ..., key: _Optional[bytes] = ..., partition_count: _Optional[int] = ..., read: _Optional[_Union[ReadValue, _Mapping]] = ...) -> None: ...
+
+class ReadValue(_message.Message):
+    __slots__ = ("partition", "offset", "redacted_at")
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    REDACTED_AT_FIELD_NUMBER: _ClassVar[int]
+    partition: int
+    offset: int
+    redacted_at: int
+    def __init__(self, partition: _Optional[int] = ..., offset: _Optional[int] = ..., redacted_at: _Optional[int] = ...) -> None: ...
 
 class TransactResponse(_message.Message):
     __slots__ = ("results", "token", "raft_term", "append_time_ms", "duplicate", "sync_policy")

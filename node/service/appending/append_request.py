@@ -31,6 +31,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import Caller
 from quorumlog.node.requests.refusal_table import drop_frames
 from quorumlog.node.service.appending.moved_keys import checked_partition_count
+from quorumlog.node.service.appending.redacted_values import check_read_value
 from quorumlog.node.service.authorization import (
     is_restricted_in,
     require_changeable,
@@ -95,6 +96,7 @@ class AppendRequest:
     requires_keys: bool = False
     expected_end: int | None = None  # append only if this is the partition's next offset
     partition_count: int = 0  # with `expected_end`: the partition was chosen for a key, out of this many
+    read: service_pb2.ReadValue | None = None  # with `expected_end`
     key_hashes: tuple[int, ...] = ()
     key_id: int = 0  # of the encryption key that the hashes were made with
     needs_scan: bool = False  # of its records: for validity and the largest timestamp
@@ -144,6 +146,7 @@ class AppendRequest:
         append = cls.checked(topic, partition, header, body, limits, is_compressed=is_compressed)
         if batch.HasField("expected_end"):
             append.expected_end, append.partition_count = batch.expected_end, batch.partition_count
+            append.read = batch.read if batch.HasField("read") else None
         if header.count > 2 and not batch.has_largest_timestamp:
             # The header of a delayed job holds its delay instead.
             append.needs_largest_timestamp = not topic.name.startswith(PREFIX)
@@ -309,6 +312,8 @@ class AppendRequest:
         if expected_end is not None:
             end = entry_pb2.EndGuard(topic_id=topic_id, partition=self.partition, next_offset=expected_end)
             guard = entry_pb2.Guard(end=end)
+            if self.read is not None:
+                check_read_value(raft_group.machine, self.topic, self.read)
             if count := self.partition_count:
                 guard.partition_count = checked_partition_count(raft_group.machine, self.topic, count, 1)
             operations.insert(0, entry_pb2.Operation(guard=guard))

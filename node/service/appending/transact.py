@@ -21,6 +21,7 @@ from quorumlog.node.requests.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.appending.append_request import BATCH_US, AppendRequest
 from quorumlog.node.service.appending.first_results import stored_batches, stored_transaction
 from quorumlog.node.service.appending.moved_keys import checked_partition_count
+from quorumlog.node.service.appending.redacted_values import check_read_value
 from quorumlog.node.service.authorization import hiding_names, require_topic
 from quorumlog.node.service.group.manager import group_of
 from quorumlog.node.service.group.queue.ack_batcher import AckTarget
@@ -128,6 +129,8 @@ class TransactService:
     def _guard(self, guard: service_pb2.TransactGuard, call: Call) -> entry_pb2.Guard:
         call.caller.require(guard.topic)
         place = self._raft_group.reader.place(guard.topic, guard.partition, guard.topic_id)
+        if guard.HasField("read"):
+            check_read_value(self._raft_group.machine, place.topic, guard.read)
         if guard.HasField("key"):
             if not guard.HasField("partition"):
                 raise Refusal(Reason.BAD_REQUEST, "guards: a guard on a key needs a partition")

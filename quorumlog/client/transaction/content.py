@@ -51,6 +51,7 @@ class Content:
     commit: service_pb2.GroupCommit | None = None
     settles: list[service_pb2.JobSettle] = field(default_factory=list)
     delays_ms: dict[str, int] = field(default_factory=dict)  # by topic: the longest delay of a job
+    letter_topics: tuple[str, ...] = ()  # those that get dead letters, which a redaction must find
     size: int = 0  # bytes of the records, at most
 
     def add(
@@ -80,6 +81,8 @@ class Content:
             raise TransactionTooLarge(f"cannot add {len(other.records)} more records: {problem}")
         self.size += other.size
         self.records += other.records
+        if other.letter_topics:
+            self.letter_topics = tuple({*self.letter_topics, *other.letter_topics})
         for topic, delay_ms in other.delays_ms.items():
             self.note_delay(topic, delay_ms)
 
@@ -140,7 +143,10 @@ class Content:
         self, topic: str, partition: int, positions: Sequence[int], codec: batch_pb2.Codec
     ) -> Placed:
         header, body = encode_batch([self.records[position].record for position in positions], codec)
-        header.has_delays = topic in self.delays_ms
+        if topic in self.delays_ms:
+            header.contents |= batch_pb2.DELAYED_JOBS
+        if topic in self.letter_topics:
+            header.contents |= batch_pb2.DEAD_LETTERS
         return Placed(topic, int(partition), header, body, positions, prepared_for(partition))
 
 

@@ -170,6 +170,7 @@ class _Calls:
         )
         headers = [*about, *((OLD_NAMES[name], value) for name, value in about if name in OLD_NAMES)]
         results = Results()
+        results._content.letter_topics = (topic,)
         if unread:
             results.send(topic, headers=[*headers, (UNREAD_HEADER, unread.encode())])
         else:

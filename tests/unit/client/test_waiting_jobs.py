@@ -9,6 +9,7 @@ import quorumlog
 from quorumlog.client import InvalidRequest, UnknownOption
 from quorumlog.node.service.group.queue import queue_partition, scheduler
 from quorumlog.proto.delays import PREFIX
+from tests.support.embedded.cleaning import group_of
 from tests.support.virtual_time import in_virtual_time
 from tests.support.waiting import until
 
@@ -51,7 +52,7 @@ def position(sent):
 
 
 def hidden_records(log):
-    topics = log._node.raft_group.machine.topics
+    topics = group_of(log).machine.topics
     lanes = [each for topic in topics if topic.name.startswith(PREFIX) for each in topic.partitions]
     return sum(each.next_offset - each.start_offset for each in lanes)
 

@@ -25,6 +25,7 @@ from quorumlog.node.service.group.queue.timer_lanes import TIMERS_MAX, Timer, Ti
 from quorumlog.node.service.group.requests import group_named
 from quorumlog.proto import dead_letters, entry_pb2, service_pb2
 from quorumlog.proto.batch import Record
+from quorumlog.proto.batch_pb2 import DELAYED_JOBS
 from quorumlog.proto.dead_letters import Origin
 from quorumlog.proto.delays import PARTITIONS, Delay
 from quorumlog.proto.features import Feature
@@ -207,8 +208,7 @@ class JobControl:
         """Append a dead letter to its job's topic as a new job, for this queue alone."""
         headers = [each for each in letter.headers if not each[0].startswith(dead_letters.PREFIX)]
         job = replace(letter, headers=(*headers, Delay(0, topic.name, group.name).header))
-        append, body = append_of(topic, max(0, origin.partition), job)
-        append.batch.has_delays = True
+        append, body = append_of(topic, max(0, origin.partition), job, DELAYED_JOBS)
         operations = [entry_pb2.Operation(append=append), done]
         if topic.topic_id in group.topics:
             move = entry_pb2.MoveJobs(group_id=group.group_id, topic_id=topic.topic_id, redriven=1)

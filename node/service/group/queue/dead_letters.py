@@ -26,6 +26,7 @@ from quorumlog.proto.batch import (
     Record,
     encode_batch,
 )
+from quorumlog.proto.batch_pb2 import DEAD_LETTERS
 from quorumlog.proto.dead_letters import UNREAD_HEADER, Origin, dead_letter_headers
 from quorumlog.proto.delays import DELAY_HEADER, TOPIC_HEADER
 from quorumlog.storage.errors import Corrupt, NotAuthentic
@@ -39,12 +40,28 @@ class DeadLetters:
     def __init__(self, raft_group: RaftGroup) -> None:
         self._raft_group = raft_group
         self._machine = raft_group.machine
+        self._writing: dict[asyncio.Future[None], None] = {}  # each ends with one call of dead_letter()
         self._reading = asyncio.Lock()  # one batch per turn of the event loop: hundreds of jobs fail together
 
     async def dead_letter(
         self, group: Group, where: AckTarget, offset: int, attempts: int, reason: str, why: entry_pb2.GivenUp
     ) -> None:
         """Move a job to the dead-letter topic. Raises Refusal if it is already done, or raft.errors."""
+        self._writing[ended := asyncio.get_running_loop().create_future()] = None
+        try:
+            await self._move(group, where, offset, attempts, reason, why)
+        finally:
+            del self._writing[ended]
+            ended.set_result(None)
+
+    async def flush(self) -> None:
+        """Wait for the dead letters that are being written. They may copy a record that is now redacted."""
+        if self._writing:
+            await asyncio.wait(self._writing)
+
+    async def _move(
+        self, group: Group, where: AckTarget, offset: int, attempts: int, reason: str, why: entry_pb2.GivenUp
+    ) -> None:
         source = self._machine.topics.with_id(where.place[0])
         target = self._machine.topics.with_id(group.settings.dead_letters)
         if source is None or target is None:
@@ -89,8 +106,11 @@ class DeadLetters:
         return Record(None, None, (*headers, (UNREAD_HEADER, problem.encode())), self._machine.time_ms)
 
 
-def append_of(topic: Topic, near: int, record: Record) -> tuple[entry_pb2.Append, bytes]:
+def append_of(
+    topic: Topic, near: int, record: Record, contents: int = DEAD_LETTERS
+) -> tuple[entry_pb2.Append, bytes]:
     """Build the append of a record to partition `near`, modulo the topic's partition count."""
     header, body = encode_batch([record], max_record_bytes=_UNLIMITED)
+    header.contents = contents
     partition = near % len(topic.partitions)
     return entry_pb2.Append(topic_id=topic.topic_id, partition=partition, batch=header), body

@@ -79,7 +79,7 @@ class QueueManager:
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._subscribers = subscribers
-        self._dead_letters = DeadLetters(raft_group)
+        self.dead_letters = DeadLetters(raft_group)
         self._gaps = Gaps(raft_group)
         self._deleted = DeletedJobs(0)  # a new one for each leadership
         self.scheduler = JobScheduler(raft_group, lambda: 0.0, self._spawn, self.wake)  # likewise
@@ -411,7 +411,7 @@ class QueueManager:
         is_over = final or attempt >= (settings.max_attempts or MAX_ATTEMPTS)
         if is_over and settings.dead_letters:
             why = entry_pb2.ENDED if final else entry_pb2.DEAD
-            await self._dead_letters.dead_letter(group, where, offset, attempt, reason, why)
+            await self.dead_letters.dead_letter(group, where, offset, attempt, reason, why)
         elif final:
             await self.ack_batcher.give_up(where, [(offset, offset + 1)], entry_pb2.ENDED, reason)
         else:

@@ -1,0 +1,59 @@
+"""Finds the dead letters that queues and process() have made of some records, for their redaction."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Collection, Mapping
+from typing import Final
+
+from quorumlog.node.base.yield_budget import yield_now
+from quorumlog.node.machine.topics import Topic
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.reading.selection import Isolation, TopicPartition, ignore_lost
+from quorumlog.node.service.group.queue.records import read_batches
+from quorumlog.proto.batch import ENCODING_MERGED
+from quorumlog.proto.dead_letters import Origin
+
+_READ_BYTES: Final = 64 * 1024
+
+
+async def appended_ms(raft_group: RaftGroup, place: TopicPartition, offset: int) -> int:
+    """Return a time before which no record from this offset on was appended."""
+    if offset >= place.partition.start_offset:
+        selected = await raft_group.reader.select(
+            place, offset, 1, Isolation.UNCOMMITTED, on_lost=ignore_lost
+        )
+        for _, row in selected.located[:1]:
+            if row.base_offset <= offset and row.encoding != ENCODING_MERGED:  # that has its last time
+                return row.append_time_ms
+    return place.topic.created_ms
+
+
+async def dead_letters_of(
+    raft_group: RaftGroup, topic: Topic, offsets: Mapping[int, Collection[int]], since_ms: int
+) -> AsyncIterator[tuple[TopicPartition, list[int]]]:
+    """Yield the offsets of the dead letters of a topic's records, which are given by partition.
+
+    It reads all dead letters that were appended from `since_ms` on. Raises the errors of Reader.
+    """
+    machine = raft_group.machine
+    # A topic is marked only from feature level 8 on.
+    of_queues = {each.settings.dead_letters for each in machine.groups.queues_of(topic.topic_id)}
+    for letters in [each for each in machine.topics if each.has_dead_letters or each.topic_id in of_queues]:
+        for number, partition in enumerate(letters.partitions[:]):
+            place, end = TopicPartition(letters, number), partition.stable_offset
+            if partition.start_offset == end or machine.topics.with_id(letters.topic_id) is None:
+                continue
+            first, _ = await raft_group.lookups.offset_at_time(place, since_ms)
+            while (first := max(first, partition.start_offset)) < end:
+                batches, first = await read_batches(raft_group, place, range(first, end), _READ_BYTES)
+                found = [
+                    batch.offset(position)
+                    for batch in batches
+                    for position, headers in batch.columns.headers.items()
+                    if (origin := Origin.of(headers))
+                    and origin.topic == topic.name
+                    and origin.offset in offsets.get(origin.partition, ())
+                ]
+                if found:
+                    yield place, found
+                await yield_now()
