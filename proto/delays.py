@@ -17,7 +17,9 @@ Below feature level 8, and from clients of 0.8.0, the job itself goes through su
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
+
+Headers: TypeAlias = tuple[tuple[str, bytes], ...]
 
 LANES: Final = 17
 PARTITIONS: Final = LANES + 1
@@ -48,6 +50,13 @@ class Delay(NamedTuple):
             case [number, name, queue] if name == topic and number.isdecimal() and len(number) < 20:
                 return cls(min(int(number), MAX_DELAY_MS), name, queue)
         return None
+
+
+def in_copy(headers: Headers, topic: str, new_name: str) -> Headers | None:
+    """Return a delayed job's headers for a copy of its topic, where its delay begins again; else None."""
+    if not headers or (delay := Delay.of(headers, topic)) is None:
+        return None
+    return (*(each for each in headers if each[0] != DELAY_HEADER), delay._replace(topic=new_name).header)
 
 
 def topic_of(group_id: int) -> str:

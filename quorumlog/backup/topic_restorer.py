@@ -27,6 +27,7 @@ from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.node.machine.transaction_index import PartitionTransactions
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import BadBatch, Header, decode_batch
+from quorumlog.proto.delays import Headers, in_copy
 from quorumlog.proto.kafka.stored_configs import has_endless_retention
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 from quorumlog.storage.format.aborted import AbortedRanges, is_aborted
@@ -115,7 +116,7 @@ class TopicRestorer:
             )
         if any(there.values()):
             await self._check_begun(self._batches(target, wanted[0], topic), new_name, there)
-        count = await self._write(self._batches(target, wanted[0], topic), new_name, there)
+        count = await self._write(self._batches(target, wanted[0], topic), topic.name, new_name, there)
         if limit := _config_of(topic).get("max_record_bytes"):
             await self._client.alter_topic(new_name, max_record_bytes=limit)
         return count
@@ -152,13 +153,23 @@ class TopicRestorer:
                 advice = "choose another name with --as, or continue an interrupted restore with --resume"
                 raise BackupError(f"topic {new_name} already exists: {advice}") from None
 
-    async def _write(self, batches: AsyncIterator[_Batch], new_name: str, there: Mapping[int, int]) -> int:
+    async def _write(
+        self, batches: AsyncIterator[_Batch], name: str, new_name: str, there: Mapping[int, int]
+    ) -> int:
         """Produce a backup's records, skipping the first `there[partition]`; return the topic's total."""
         counts = dict.fromkeys(there, 0)
         async with self._client.producer(max_record_size=BATCH_BYTES_MAX) as producer:
             async for number, records in batches:
                 skipped = max(0, there[number] - counts[number])
                 counts[number] += len(records)
+                for at, record in enumerate(records[skipped:], skipped):
+                    if record.headers and (
+                        headers := in_copy(cast("Headers", record.headers), name, new_name)
+                    ):
+                        await producer.submit_records(new_name, records[skipped:at])
+                        job = producer._checks.record(*record._replace(headers=headers))
+                        await producer._intake.submit(new_name, job, None, delay_ms=1)  # marks its batch
+                        skipped = at + 1
                 await producer.submit_records(new_name, records[skipped:])
         if await self._client.end_offsets(new_name) != counts:
             raise BackupError(

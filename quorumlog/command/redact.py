@@ -65,7 +65,7 @@ async def _redact(asked_about: Topic | None, options: Options) -> int:
         if not late:
             place = f"{options.topic}/{options.partition}"
             print_result(f"{place}: redacted the record at offset {options.offset} on all nodes")
-        print_info("copies may remain in backups, former buckets, dead-letter topics and downstream systems")
+        print_info("copies may remain in backups, former buckets and downstream systems")
     if archived is not None and archived.may_be_undone:
         print_info(f"{options.topic}: its recent compactions can no longer be undone")
     if late:

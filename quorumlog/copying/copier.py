@@ -20,6 +20,7 @@ from quorumlog.client.transaction.content import Placed
 from quorumlog.client.transaction.transactor import Conditions, Transactor
 from quorumlog.copying.ledger import GAPS, OTHER_NAME, POSITIONS, Checkpoint, CopyRefused, Ledger, Position
 from quorumlog.proto import batch, batch_pb2, entry_pb2, service_pb2
+from quorumlog.proto.delays import in_copy
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, MIB, TRANSACTION_BATCHES_MAX
 from quorumlog.proto.token import raft_index_in
 
@@ -42,11 +43,13 @@ _OVERHEAD_BYTES: Final = 16  # of a record or a header in a body
 class Step:
     """The records that `quorumlog copy` writes in one transaction, and the offsets at which to resume."""
 
-    def __init__(self, before: Mapping[int, Position], began: Mapping[int, int]) -> None:
+    def __init__(self, before: Mapping[int, Position], began: Mapping[int, int], new_name: str) -> None:
         self.after: dict[int, Position] = {}
         self.count = 0
         self._before = before
         self._began = began
+        self._new_name = new_name
+        self._has_delays = False
         self._passed: dict[int, Checkpoint] = {}
         self._size = 0
         self._records: dict[int, list[batch.Record]] = {}
@@ -55,7 +58,9 @@ class Step:
 
     def add(self, record: Record) -> bool:
         """Add a source record to the transaction, or return False if the transaction is full."""
-        copy = batch.Record(record.value, record.key, record.headers, record.timestamp_ms)
+        delayed = in_copy(record.headers, record.topic, self._new_name) if record.headers else None
+        self._has_delays |= delayed is not None
+        copy = batch.Record(record.value, record.key, delayed or record.headers, record.timestamp_ms)
         size = self._size + copy.size + _OVERHEAD_BYTES * (1 + len(copy.headers))
         if self.count and (size > STEP_BYTES or len(self.after) >= _PARTITIONS_MAX):
             return False
@@ -85,6 +90,8 @@ class Step:
     def batches(self, ledger: Ledger, codec: batch_pb2.Codec, now_ms: int) -> list[Placed]:
         """Encode the copied records for the target topic, and their checkpoints for the checkpoint topic."""
         placed = [_placed(ledger.copy.name, number, each, codec) for number, each in self._records.items()]
+        for each in placed if self._has_delays else ():
+            each.header.contents = batch_pb2.DELAYED_JOBS
         positions = {number: [position] for number, position in self.after.items()}
         checkpoints = self.checkpoints
         for kind, entries in ((POSITIONS, positions), (GAPS, self._gaps)):
@@ -254,7 +261,7 @@ class Copier:
 
     async def _pass_gaps(self, consumer: AsyncConsumer, topic: Topic, ledger: Ledger) -> None:
         """Note removed tombstones after the last copied records, or the next run would report them."""
-        step = Step(self.positions, self._began)
+        step = Step(self.positions, self._began, self._plan.new_name)
         for number, checkpoint in ledger.checkpoints.items():
             resumes_at = max(checkpoint.mark.offset, checkpoint.read_until)
             if resumes_at < _cursor(consumer, topic, number).needs_began_until:
@@ -283,11 +290,11 @@ class Copier:
             _cursor(consumer, topic, number).began = self._began[number]
 
     async def _write(self, records: Sequence[Record], ledger: Ledger) -> None:
-        step = Step(self.positions, self._began)
+        step = Step(self.positions, self._began, self._plan.new_name)
         for record in records:
             while not step.add(record):
                 await self._commit(step, ledger)
-                step = Step(self.positions, self._began)
+                step = Step(self.positions, self._began, self._plan.new_name)
         if step.count:
             await self._commit(step, ledger)
 

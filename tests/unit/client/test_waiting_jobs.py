@@ -6,7 +6,12 @@ import datetime as dt
 import pytest
 
 import quorumlog
+from quorumlog.backup.catalogue import all_backups
+from quorumlog.backup.target import open_target
+from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.client import InvalidRequest, UnknownOption
+from quorumlog.command.main import main
+from quorumlog.copying.copier import Copier, CopyPlan
 from quorumlog.node.service.group.queue import queue_partition, scheduler
 from quorumlog.proto.delays import PREFIX
 from tests.support.embedded.cleaning import group_of
@@ -250,3 +255,24 @@ async def test_the_age_limit_of_the_log_spares_it_through_a_restart(tmp_path):
         assert len(await work(log, idle_ms=30_000)) == 40
     async with quorumlog.open_async(tmp_path, settings=settings) as log:
         assert await work(log, idle_ms=110_000) == [b"later"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("how", ["copy", "restore"])
+async def test_it_stays_delayed_in_a_copy_of_its_topic(tmp_path, how):
+    async with quorumlog.open_async(tmp_path / "source") as source:
+        await source.create_topic("old")
+        for value, delay in ((b"before", None), (b"later", "1h"), (b"after", None)):
+            await source.queue("old", group="q").send(value, delay=delay)
+    async with quorumlog.open_async(tmp_path / "target") as log:
+        if how == "copy":
+            async with quorumlog.open_async(tmp_path / "source") as source:
+                await Copier(source, log, CopyPlan("old", "mails"), pytest.fail).run()
+        else:
+            arguments = ["backup", "create", str(tmp_path / "backups"), "--data", str(tmp_path / "source")]
+            assert await asyncio.to_thread(main, arguments) == 0
+            backups = open_target(str(tmp_path / "backups"))
+            (backup,) = all_backups(backups)
+            await TopicRestorer(log, lambda *_: None).restore(backup, backups, "old", "mails", resumes=False)
+        assert await work(log) == [b"before", b"after"]
+        assert [each.record.value for each in await log.peek_group("q", "delayed")] == [b"later"]
