@@ -142,7 +142,7 @@ def disturb(queue, rng, number):
     elif action == "expire":
         queue.append(number, 2)
         end += 2
-        runs = queue.alike(lambda each: each.withdraw(place, end, queue.now_s))
+        runs = queue.alike(lambda each: each.withdraw(place, end, 0, queue.now_s))
         queue.dispatch(0)
         queue.append(number, 1)
         queue.dispatch(20)  # before the expiry is committed

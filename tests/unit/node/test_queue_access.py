@@ -5,12 +5,16 @@ import asyncio
 import pytest
 
 from quorumlog.client import AsyncClient, PermissionDenied
+from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.proto import service_pb2
 from quorumlog.proto.delays import TOPIC_HEADER
 from tests.support.certificates import TestAuthority
 from tests.support.node.access import tls_settings
+from tests.support.older_level import older_level
 
 pytestmark = pytest.mark.slow
+# At that level, the delayed jobs of all topics of a queue share one hidden topic.
+in_hidden_topic = pytest.mark.parametrize("level", [7])
 ROLES = ["admin", "produce", "consume"]
 
 
@@ -20,8 +24,14 @@ def authority(tmp_path_factory):
 
 
 @pytest.fixture
-async def clients(start_node, authority):
-    node = await start_node(tls=authority.client("ops"), **tls_settings(authority, "n1"))
+def level():
+    return NEWEST_LEVEL
+
+
+@pytest.fixture
+async def clients(start_node, authority, level):
+    with older_level(level):
+        node = await start_node(tls=authority.client("ops"), **tls_settings(authority, "n1"))
     ops, owner, tenant = (
         AsyncClient(node.address, tls=authority.client(name)) for name in ("ops", "owner", "tenant")
     )
@@ -51,6 +61,25 @@ async def test_the_owner_uses_delays_with_a_narrow_grant(clients):
     assert [each.record.value for each in await owner.peek_group("payer", "delayed")] == [b"private"]
 
 
+async def test_a_tenant_in_the_same_queue_cannot_reach_the_jobs_of_another_topic(clients):
+    owner, tenant = clients
+    sent = await owner.queue("pay", group="payer", dead_letters="pay-dead").send(b"private", delay="0.1s")
+    async with owner.queue("pay", group="payer") as queue:
+        await (await queue.next_job()).term()
+        await queue.send(b"private", delay="1h")
+    assert await tenant.peek_group("payer", "delayed") == []
+    for attempt in (
+        tenant.cancel_job("payer", sent.topic, sent.partition, sent.offset + 1),
+        tenant.redrive_group("payer"),
+        tenant.configure_group("payer", dead_letters="own"),
+        tenant.delete_group("payer"),
+    ):
+        with pytest.raises(PermissionDenied):
+            await attempt
+    assert await owner.redrive_group("payer") == 1
+
+
+@in_hidden_topic
 async def test_a_tenant_gets_no_part_in_the_queue_of_another_topic(clients):
     owner, tenant = clients
     await work_once(owner)
@@ -66,6 +95,7 @@ async def test_a_tenant_gets_no_part_in_the_queue_of_another_topic(clients):
             await attempt
 
 
+@in_hidden_topic
 async def test_delayed_jobs_are_protected_before_the_first_worker_joins(clients):
     owner, tenant = clients
     sent = await owner.queue("pay", group="payer").send(b"private", delay="1h")
@@ -79,6 +109,7 @@ async def test_delayed_jobs_are_protected_before_the_first_worker_joins(clients)
             await attempt
 
 
+@in_hidden_topic
 async def test_a_tenant_cannot_prepare_a_queue_to_collect_dead_letters(clients):
     owner, tenant = clients
     await tenant.queue("own", group="payer", dead_letters="own").send(b"bait", delay="1h")

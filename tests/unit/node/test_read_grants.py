@@ -16,6 +16,7 @@ from tests.support.local_node import TIMEOUT_S
 from tests.support.node.access import METHODS, authority, tls_settings  # noqa: F401 - a fixture
 from tests.support.node.fetch_stream import PartitionFailed, PartitionStream
 from tests.support.node.http_api import ENABLED, EVENTS, Raw
+from tests.support.older_level import older_level
 from tests.support.web import context_of
 
 pytestmark = pytest.mark.slow
@@ -43,7 +44,8 @@ GRANTS = {
 async def shop(start_node, authority):  # noqa: F811
     """A node with a record in `pay`, and a delayed job for it in a queue that no worker has joined."""
     tls = authority.client("ops")
-    node = await start_node(tls=tls, **tls_settings(authority, "n1"), **ENABLED)
+    with older_level(7):  # there the job itself is in the hidden topic
+        node = await start_node(tls=tls, **tls_settings(authority, "n1"), **ENABLED)
     async with AsyncClient(node.address, tls=tls) as ops:
         await ops.grant("ops", ["admin", "produce", "consume"])
         for name, grant in GRANTS.items():
