@@ -94,8 +94,14 @@ class DeadLetters:
             nonlocal problem
             problem = "the record was lost with an object of tiered storage"
 
+        def on_malformed(error: BatchError) -> None:
+            nonlocal problem
+            problem = str(error)[:200]
+
         try:
-            batches, _ = await read_batches(self._raft_group, place, range(offset, offset + 1), 1, on_lost)
+            batches, _ = await read_batches(
+                self._raft_group, place, range(offset, offset + 1), 1, on_lost, on_malformed
+            )
             for record in (each for batch in batches for each in batch.columns.records()):
                 return record, ""
         except (Corrupt, NotAuthentic, BatchError) as error:

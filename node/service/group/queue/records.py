@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 from quorumlog.node.base.decoding import longest_us, parse_batch
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import Isolation, OnLost, TopicPartition, ignore_lost
 from quorumlog.proto import service_pb2
-from quorumlog.proto.batch import BatchColumns, check_batch
+from quorumlog.proto.batch import BatchColumns, BatchError, check_batch
 from quorumlog.storage.format.offset_index import BatchRow
 
 
@@ -28,10 +29,11 @@ async def read_batches(
     offsets: range,
     max_bytes: int,
     on_lost: OnLost = ignore_lost,
+    on_malformed: Callable[[BatchError], None] = lambda error: None,
 ) -> tuple[list[ReadBatch], int]:
     """Return the first records among `offsets`, and the offset at which to continue.
 
-    Raises the errors of Reader, and BatchError.
+    Batches that are lost or malformed are left out. Raises the errors of Reader.
     """
     reader = raft_group.reader
     selected = await reader.select(place, offsets.start, max_bytes, Isolation.COMMITTED, on_lost=on_lost)
@@ -41,8 +43,12 @@ async def read_batches(
     for fetched in response.batches:
         if (base := fetched.base_offset) >= offsets.stop:
             break
-        check_batch(fetched.header, fetched.body)
-        async with raft_group.conversions.writes.permit(longest_us(fetched.header, fetched.body)) as permit:
-            batch = await parse_batch(fetched.header, fetched.body, permit)
-        found.append(ReadBatch(rows[base], batch.between(offsets.start - base, offsets.stop - base)))
+        work_us = longest_us(fetched.header, fetched.body)
+        try:
+            check_batch(fetched.header, fetched.body)
+            async with raft_group.conversions.writes.permit(work_us) as permit:
+                batch = await parse_batch(fetched.header, fetched.body, permit)
+            found.append(ReadBatch(rows[base], batch.between(offsets.start - base, offsets.stop - base)))
+        except BatchError as error:
+            on_malformed(error)
     return found, min(offsets.stop, selected.next_offset)

@@ -34,6 +34,8 @@ from quorumlog.storage.errors import StorageError
 REOPENED_MAX: Final = 1_024  # of one queue and topic; further due jobs stay in lane 0
 _READ_BYTES: Final = 256 * 1024
 _RETRY_S: Final = 0.2
+_PROBLEM_S: Final = 2.0
+_PASSING: Final = Reason.BUSY, Reason.UNKNOWN_TOPIC, Reason.OFFSET_OUT_OF_RANGE  # the queue has changed
 _SWEEP_PAUSE_S: Final = 2.0  # at least, and ten times as long as the last sweep took
 
 _Work: TypeAlias = Coroutine[Any, Any, None]
@@ -58,6 +60,7 @@ class JobScheduler:
         self._clock = clock
         self._spawn = spawn
         self._wake = wake
+        self._failed_s: dict[_Key, float] = {}
         self._running: set[_Key] = set()
         self._sweeps_s: dict[tuple[int, int], float] = {}  # when a queue may next move all timers of a topic
 
@@ -70,11 +73,13 @@ class JobScheduler:
 
     def move_timers(self, dispatcher: Dispatcher, among: Sequence[int]) -> None:
         """Move the timers in these lanes that are due to."""
-        for topic_id in dispatcher.timed_topics:
+        for topic_id in dispatcher.timed_topics[:]:
             key, lanes = (dispatcher.group.group_id, topic_id, None), self._lanes(dispatcher, topic_id)
             if lanes is None or key in self._running:
                 continue
-            if len(among) > 1 and self._needs_sweep(lanes):
+            if len(among) > 1 and lanes.is_empty:
+                dispatcher.timed_topics.remove(topic_id)  # until its next timer
+            elif len(among) > 1 and self._needs_sweep(lanes):
                 self._start(key, self._sweep(lanes))
             elif due := [lane for lane in among if _is_due(lanes, lane)]:
                 self._start(key, self._move_due(lanes, due))
@@ -85,7 +90,6 @@ class JobScheduler:
 
     def forget(self, group_id: int) -> None:
         """Drop everything about a deleted queue."""
-        self.problems = {key: each for key, each in self.problems.items() if key[0] != group_id}
         self._sweeps_s = {key: each for key, each in self._sweeps_s.items() if key[0] != group_id}
 
     def _lanes(self, dispatcher: Dispatcher, topic_id: int) -> TimerLanes | None:
@@ -110,14 +114,21 @@ class JobScheduler:
             await work
         except Exception as error:
             is_passing = isinstance(error, RaftError) or (
-                isinstance(error, Refusal) and error.refused.reason in (Reason.BUSY, Reason.UNKNOWN_TOPIC)
+                isinstance(error, Refusal) and error.refused.reason in _PASSING
             )
             if not is_passing:
-                self.problems[key] = str(error)
+                self.problems[key], self._failed_s[key] = str(error), self._clock()
+                asyncio.get_running_loop().call_later(2 * _PROBLEM_S, self._forget_problem, key)
             await asyncio.sleep(_RETRY_S)
             if not isinstance(error, StorageError | BatchError):
                 raise
         else:
+            self.problems.pop(key, None)
+
+    def _forget_problem(self, key: _Key) -> None:
+        """A step that is still needed is repeated, and so would have failed again by now."""
+        if self._clock() >= self._failed_s.get(key, 0) + _PROBLEM_S:
+            self._failed_s.pop(key, None)
             self.problems.pop(key, None)
 
     # Giving jobs timers.
@@ -235,7 +246,9 @@ async def _move(lanes: TimerLanes, lane: int, until: int = 0) -> bool:
     move = lanes.move()
     move.lane, move.read_from = lane, lanes.unread(lane).start
     batches, move.read_until = await lanes.read(lane, move.read_from)
-    space = _space(lanes) if lane == READY or not lanes.unread(READY) else 0  # lane 0 has the older ones
+    space: float = _space(lanes) if lane == READY or not lanes.unread(READY) else 0  # lane 0 has older ones
+    if lane == READY and not until:  # there is space for about one step, and its timers must keep their order
+        space = math.inf
     kept = []
     for batch in batches:
         if not (batch.may_move or batch.offset < until):

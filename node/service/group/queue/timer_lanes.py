@@ -70,6 +70,11 @@ class TimerLanes:
             return range(0)
         return range(timers.heads[lane], lanes.partitions[lane].next_offset)
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether the queue has read all timers."""
+        return not any(map(self.unread, range(PARTITIONS)))
+
     def may_be_due(self, lane: int) -> bool:
         """Return False if a lane's first timer need not move yet. It does no I/O."""
         lanes, unread = self._raft_group.machine.topics.named(self._name), self.unread(lane)
@@ -143,7 +148,7 @@ class TimerLanes:
             by_lane.setdefault(lane := lane_of(timer.wait_ms), []).append(timer)
             moved = part_of(move, timer.partition, timer.granted_at)
             moved.lowest = min(moved.lowest, timer.offset) if moved.HasField("lowest") else timer.offset
-            if lane == READY:
+            if lane == READY and not (move.read_until and move.lane == READY):  # else it counts already
                 moved.due.append(timer.offset)
         topic_id = await self._created() if timers else 0
         operations, bodies = [], []
