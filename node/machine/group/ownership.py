@@ -178,7 +178,7 @@ class Ownership:
             gap_starts=self.gap_starts.tolist(),
             dead=self.dead,
             expired=self.expired,
-            timers=self.timers and self.timers.to_state(),
+            timers=None if self.timers is None else self.timers.to_state(),
             **columns,
         )
 

@@ -92,6 +92,8 @@ MATRIX = {
     "/quorumlog.v1.Groups/DescribeGroup": {"consumer", "monitor", "admin", "narrow-admin"},
     "/quorumlog.v1.Groups/ListGroups": {"consumer", "monitor", "admin", "narrow-admin"},
     "/quorumlog.v1.Groups/InspectQueue": {"consumer", "admin", "narrow-admin"},
+    "/quorumlog.v1.Groups/CancelJob": {"producer", "admin", "narrow-admin"},
+    "/quorumlog.v1.Groups/Redrive": {"admin", "narrow-admin"},
     "/quorumlog.v1.Groups/OpenDelays": {"producer", "admin", "narrow-admin"},
     "/quorumlog.v1.Cluster/Status": ROLES | {"node"},
     "/quorumlog.v1.Cluster/Diagnose": {"admin"},

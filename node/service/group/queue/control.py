@@ -12,7 +12,7 @@ from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.settled import Settled
 from quorumlog.node.machine.topics import Topic
-from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, propose_one, results_of
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.node.requests.call import Call, WriteRouter, handles, parse
@@ -52,7 +52,7 @@ class JobControl:
         request = await parse(pb.CancelJobRequest, raw)
         call.caller.require_group(request.group)
         call.caller.require(request.topic)
-        return await self._router.submit(Method.CANCEL_JOB, raw, call, partial(self._cancel, request))
+        return await self._router.submit(Method.CANCEL_JOB, raw, call, partial(self._cancel, request, call))
 
     @handles(Method.REDRIVE)
     async def redrive(self, raw: bytes, call: Call) -> bytes:
@@ -74,7 +74,7 @@ class JobControl:
 
     # Cancelling.
 
-    async def _cancel(self, request: service_pb2.CancelJobRequest, left_s: float) -> bytes:
+    async def _cancel(self, request: service_pb2.CancelJobRequest, call: Call, left_s: float) -> bytes:
         await Leadership(self._raft_group.consensus).confirm(left_s / 2)
         group, reader = self._group(request.group, "cancelling a job"), self._raft_group.reader
         if group.kind != entry_pb2.GROUP_QUEUE:
@@ -83,7 +83,7 @@ class JobControl:
         if offset >= (end := place.partition.next_offset):
             problem = f"{request.topic}/{place.number} has no job at offset {offset}: it ends at {end}"
             raise Refusal(Reason.BAD_REQUEST, problem)
-        lanes = TimerLanes(self._raft_group, group, place.topic)
+        lanes = TimerLanes(self._raft_group, group, place.topic, call.writes)
         if place.topic.topic_id not in group.topics or lanes.ownership.offset(place.number) is None:
             if group.settings.WhichOneof("start"):
                 raise Refusal(Reason.BAD_REQUEST, f"queue {group.name} has not begun to read {request.topic}")
@@ -160,13 +160,13 @@ class JobControl:
                     if timer := await self._timer(group, topic, origin, batch):
                         chosen.setdefault(topic.topic_id, []).append((offset, timer))
                     else:
-                        await self._send_again(group, topic, origin, record, _done(where, [offset]))
+                        await self._send_again(call, group, topic, origin, record, _done(where, [offset]))
                         response.count += 1
         for topic_id, jobs in chosen.items():
-            await self._reopen(group, topic_id, jobs, where)
+            await self._reopen(call, group, topic_id, jobs, where)
             response.count += len(jobs)
         if unwanted and not (request.HasField("key") or request.HasField("position")):
-            await propose_one(self._raft_group, _done(where, sorted(unwanted)), PROPOSAL_S)
+            await call.writes.propose(self._raft_group, _done(where, sorted(unwanted)), PROPOSAL_S)
         rest.first = following
 
     def _target(self, origin: Origin, call: Call) -> Topic:
@@ -192,18 +192,24 @@ class JobControl:
         return Timer(place.number, origin.offset, ownership.granted_at[place.number], 0, 0, 0)
 
     async def _reopen(
-        self, group: Group, topic_id: int, jobs: list[tuple[int, Timer]], where: AckTarget
+        self, call: Call, group: Group, topic_id: int, jobs: list[tuple[int, Timer]], where: AckTarget
     ) -> None:
         if (topic := self._machine.topics.with_id(topic_id)) is None:
             raise Refusal(Reason.BUSY, "the topic of the jobs was deleted meanwhile; retry")
-        lanes, timers = TimerLanes(self._raft_group, group, topic), [timer for _, timer in jobs]
+        lanes, timers = TimerLanes(self._raft_group, group, topic, call.writes), [timer for _, timer in jobs]
         (move := lanes.move()).redriven = len(timers)
         for timer in timers:
             part_of(move, timer.partition, timer.granted_at).redriven += 1
         await lanes.commit(move, timers, [_done(where, [offset for offset, _ in jobs])])
 
     async def _send_again(
-        self, group: Group, topic: Topic, origin: Origin, letter: Record, done: entry_pb2.Operation
+        self,
+        call: Call,
+        group: Group,
+        topic: Topic,
+        origin: Origin,
+        letter: Record,
+        done: entry_pb2.Operation,
     ) -> None:
         """Append a dead letter to its job's topic as a new job, for this queue alone."""
         headers = [each for each in letter.headers if not each[0].startswith(dead_letters.PREFIX)]
@@ -214,7 +220,7 @@ class JobControl:
             move = entry_pb2.MoveJobs(group_id=group.group_id, topic_id=topic.topic_id, redriven=1)
             operations.append(entry_pb2.Operation(move_jobs=move))
         proposal = proposal_of(self._raft_group, operations, (body,))
-        results_of((await self._raft_group.consensus.propose(proposal, PROPOSAL_S)).result)
+        await call.writes.follow(self._raft_group.consensus.propose(proposal, PROPOSAL_S))
 
 
 async def _cancellation(lanes: TimerLanes, number: int, offset: int) -> entry_pb2.MoveJobs | None:

@@ -12,9 +12,10 @@ from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.topics import Topic, unknown_id
-from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, propose_one, results_of
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import TopicPartition
+from quorumlog.node.requests.outcomes import Writes
 from quorumlog.node.service.group.queue.records import read_batches
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import Record, encode_batch
@@ -50,7 +51,11 @@ class TimerBatch(NamedTuple):
 class TimerLanes:
     """A view of the current state, for the leader. Its methods raise Refusal and raft.errors."""
 
-    def __init__(self, raft_group: RaftGroup, group: Group, topic: Topic) -> None:
+    def __init__(
+        self, raft_group: RaftGroup, group: Group, topic: Topic, writes: Writes | None = None
+    ) -> None:
+        """`writes` are those of the call that this is for, if any."""
+        self._writes = writes or Writes()
         self.group = group
         self.topic = topic
         self._raft_group = raft_group
@@ -109,8 +114,8 @@ class TimerLanes:
         batches = []
         for row, columns in read:
             waited_ms = self._waited_ms(row)
-            stored = _TIMER.iter_unpack(b"".join(filter(None, columns.values)))
-            timers = [Timer(*each[:-1], max(0, each[-1] - waited_ms)) for each in stored]
+            stored = map(Timer._make, _TIMER.iter_unpack(b"".join(filter(None, columns.values))))
+            timers = [each._replace(wait_ms=max(0, each.wait_ms - waited_ms)) for each in stored]
             batches.append(TimerBatch(lane, row.base_offset, waited_ms >= _stay_ms(lane, row), timers))
         return batches, following
 
@@ -163,7 +168,7 @@ class TimerLanes:
                 bodies.append(body)
         operations += [entry_pb2.Operation(move_jobs=move), *together]
         proposal = proposal_of(self._raft_group, operations, tuple(bodies))
-        results_of((await self._raft_group.consensus.propose(proposal, PROPOSAL_S)).result)
+        await self._writes.follow(self._raft_group.consensus.propose(proposal, PROPOSAL_S))
 
     async def _created(self) -> int:
         topics = self._raft_group.machine.topics
