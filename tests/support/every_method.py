@@ -171,6 +171,8 @@ def queues(client, name):
         with client.consumer(dead_letters) as letters:
             assert letters.getone().value == b"3"
         assert len(client.peek_group(name, "dead")) == client.redrive_group(name) == 1
+        later = queue.send(b"later", delay="1h")
+        assert client.cancel_job(name, later.topic, later.partition, later.offset)
         client.resume_group(name)
         queue.run(lambda _: queue.close())
 

@@ -101,6 +101,8 @@ def _fields(times_ms):
         Method.DELETE_GROUP: {"group": "job-1"},
         Method.DESCRIBE_GROUP: {"group": "job-0"},
         Method.OPEN_DELAYS: {"group": "queue"},
+        Method.CANCEL_JOB: {"group": "queue", "topic": HISTORY, "offset": 1},
+        Method.REDRIVE: {"group": "queue"},
         Method.INSPECT_QUEUE: {"group": "queue"},
         Method.STATUS: {"with_figures": True},
         Method.SET_QUOTA: {"quota": {"clients": "other", "requests_per_s": 1_000}},
