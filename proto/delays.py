@@ -26,6 +26,7 @@ PARTITIONS: Final = LANES + 1
 READY: Final = 0
 PREFIX: Final = "_later."
 MAX_DELAY_MS: Final = 365 * 86_400_000
+LEVEL_7_RETRY_MS: Final = 2**32 - 1  # the longest delay of a retry that all nodes can store below level 8
 DELAY_HEADER: Final = "quorumlog-delay"
 TOPIC_HEADER: Final = "quorumlog-topic"
 EXPIRES_HEADER: Final = "quorumlog-expires"  # milliseconds since 1970; the job expires at that time

@@ -1460,7 +1460,7 @@ class TransactionalState(_message.Message):
     def __init__(self, timeout_ms: _Optional[int] = ..., previous_id: _Optional[int] = ..., previous_epoch: _Optional[int] = ..., outcome: _Optional[_Union[TransactionOutcome, str]] = ..., request_index: _Optional[int] = ..., offsets_index: _Optional[int] = ..., active_ms: _Optional[int] = ..., stamp: _Optional[int] = ..., began_ms: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[PartitionId, _Mapping]]] = ..., groups: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class GroupState(_message.Message):
-    __slots__ = ("group_id", "name", "kind", "settings", "creator", "epoch", "generation", "emptied_ms", "members", "topics", "events", "has_committed", "classic", "is_incremental")
+    __slots__ = ("group_id", "name", "kind", "settings", "creator", "epoch", "generation", "emptied_ms", "members", "topics", "events", "has_committed", "classic", "is_incremental", "paused_stamp", "paused_ms")
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
@@ -1475,6 +1475,8 @@ class GroupState(_message.Message):
     HAS_COMMITTED_FIELD_NUMBER: _ClassVar[int]
     CLASSIC_FIELD_NUMBER: _ClassVar[int]
     IS_INCREMENTAL_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_STAMP_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_MS_FIELD_NUMBER: _ClassVar[int]
     group_id: int
     name: str
     kind: GroupKind
@@ -1489,7 +1491,9 @@ class GroupState(_message.Message):
     has_committed: bool
     classic: Generation
     is_incremental: bool
-    def __init__(self, group_id: _Optional[int] = ..., name: _Optional[str] = ..., kind: _Optional[_Union[GroupKind, str]] = ..., settings: _Optional[_Union[GroupSettings, _Mapping]] = ..., creator: _Optional[str] = ..., epoch: _Optional[int] = ..., generation: _Optional[int] = ..., emptied_ms: _Optional[int] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., topics: _Optional[_Iterable[_Union[GroupPartitions, _Mapping]]] = ..., events: _Optional[_Iterable[_Union[GroupEvent, _Mapping]]] = ..., has_committed: bool = ..., classic: _Optional[_Union[Generation, _Mapping]] = ..., is_incremental: bool = ...) -> None: ...
+    paused_stamp: int
+    paused_ms: int
+    def __init__(self, group_id: _Optional[int] = ..., name: _Optional[str] = ..., kind: _Optional[_Union[GroupKind, str]] = ..., settings: _Optional[_Union[GroupSettings, _Mapping]] = ..., creator: _Optional[str] = ..., epoch: _Optional[int] = ..., generation: _Optional[int] = ..., emptied_ms: _Optional[int] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., topics: _Optional[_Iterable[_Union[GroupPartitions, _Mapping]]] = ..., events: _Optional[_Iterable[_Union[GroupEvent, _Mapping]]] = ..., has_committed: bool = ..., classic: _Optional[_Union[Generation, _Mapping]] = ..., is_incremental: bool = ..., paused_stamp: _Optional[int] = ..., paused_ms: _Optional[int] = ...) -> None: ...
 
 class GroupMember(_message.Message):
     __slots__ = ("member_id", "uuid", "instance_id", "client_id", "identity", "host", "topics", "globs", "lease_ms", "joined_ms", "kafka_id", "rebalance_ms", "metadata", "assignment", "matched", "regex", "assignor", "rack", "epoch", "previous_epoch", "announced", "acknowledged", "has_deleted")

@@ -1397,7 +1397,7 @@ class MemberMessage(_message.Message):
     def __init__(self, join: _Optional[_Union[MemberJoin, _Mapping]] = ..., alive: _Optional[_Union[MemberAlive, _Mapping]] = ..., commit: _Optional[_Union[MemberCommit, _Mapping]] = ..., leave: _Optional[_Union[MemberLeave, _Mapping]] = ..., want: _Optional[_Union[MemberWant, _Mapping]] = ..., settle: _Optional[_Union[MemberSettle, _Mapping]] = ..., extend: _Optional[_Union[JobRanges, _Mapping]] = ..., give_back: _Optional[_Union[JobRanges, _Mapping]] = ...) -> None: ...
 
 class MemberJoin(_message.Message):
-    __slots__ = ("group", "settings", "uuid", "instance_id", "client_id", "host", "topics", "globs", "lease_ms", "held", "kind", "dead_letters", "jobs", "want", "announces")
+    __slots__ = ("group", "settings", "uuid", "instance_id", "client_id", "host", "topics", "globs", "lease_ms", "held", "kind", "dead_letters", "jobs", "want", "announces", "concurrency")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     UUID_FIELD_NUMBER: _ClassVar[int]
@@ -1413,6 +1413,7 @@ class MemberJoin(_message.Message):
     JOBS_FIELD_NUMBER: _ClassVar[int]
     WANT_FIELD_NUMBER: _ClassVar[int]
     ANNOUNCES_FIELD_NUMBER: _ClassVar[int]
+    CONCURRENCY_FIELD_NUMBER: _ClassVar[int]
     group: str
     settings: _entry_pb2.GroupSettings
     uuid: bytes
@@ -1428,7 +1429,8 @@ class MemberJoin(_message.Message):
     jobs: _containers.RepeatedCompositeFieldContainer[JobRange]
     want: int
     announces: bool
-    def __init__(self, group: _Optional[str] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ..., uuid: _Optional[bytes] = ..., instance_id: _Optional[str] = ..., client_id: _Optional[str] = ..., host: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., globs: _Optional[_Iterable[str]] = ..., lease_ms: _Optional[int] = ..., held: _Optional[_Iterable[_Union[GroupOffset, _Mapping]]] = ..., kind: _Optional[_Union[_entry_pb2.GroupKind, str]] = ..., dead_letters: _Optional[str] = ..., jobs: _Optional[_Iterable[_Union[JobRange, _Mapping]]] = ..., want: _Optional[int] = ..., announces: bool = ...) -> None: ...
+    concurrency: int
+    def __init__(self, group: _Optional[str] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ..., uuid: _Optional[bytes] = ..., instance_id: _Optional[str] = ..., client_id: _Optional[str] = ..., host: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., globs: _Optional[_Iterable[str]] = ..., lease_ms: _Optional[int] = ..., held: _Optional[_Iterable[_Union[GroupOffset, _Mapping]]] = ..., kind: _Optional[_Union[_entry_pb2.GroupKind, str]] = ..., dead_letters: _Optional[str] = ..., jobs: _Optional[_Iterable[_Union[JobRange, _Mapping]]] = ..., want: _Optional[int] = ..., announces: bool = ..., concurrency: _Optional[int] = ...) -> None: ...
 
 class MemberWant(_message.Message):
     __slots__ = ("records",)
@@ -1437,7 +1439,7 @@ class MemberWant(_message.Message):
     def __init__(self, records: _Optional[int] = ...) -> None: ...
 
 class JobRange(_message.Message):
-    __slots__ = ("topic", "topic_id", "partition", "granted_at", "first", "count", "attempt", "suspect")
+    __slots__ = ("topic", "topic_id", "partition", "granted_at", "first", "count", "attempt", "suspect", "held_ms", "timed_ms")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
@@ -1446,6 +1448,8 @@ class JobRange(_message.Message):
     COUNT_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     SUSPECT_FIELD_NUMBER: _ClassVar[int]
+    HELD_MS_FIELD_NUMBER: _ClassVar[int]
+    TIMED_MS_FIELD_NUMBER: _ClassVar[int]
     topic: str
     topic_id: int
     partition: int
@@ -1454,13 +1458,17 @@ class JobRange(_message.Message):
     count: int
     attempt: int
     suspect: bool
-    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., granted_at: _Optional[int] = ..., first: _Optional[int] = ..., count: _Optional[int] = ..., attempt: _Optional[int] = ..., suspect: bool = ...) -> None: ...
+    held_ms: int
+    timed_ms: int
+    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., granted_at: _Optional[int] = ..., first: _Optional[int] = ..., count: _Optional[int] = ..., attempt: _Optional[int] = ..., suspect: bool = ..., held_ms: _Optional[int] = ..., timed_ms: _Optional[int] = ...) -> None: ...
 
 class JobRanges(_message.Message):
-    __slots__ = ("ranges",)
+    __slots__ = ("ranges", "reason")
     RANGES_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
     ranges: _containers.RepeatedCompositeFieldContainer[JobRange]
-    def __init__(self, ranges: _Optional[_Iterable[_Union[JobRange, _Mapping]]] = ...) -> None: ...
+    reason: str
+    def __init__(self, ranges: _Optional[_Iterable[_Union[JobRange, _Mapping]]] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class MemberSettle(_message.Message):
     __slots__ = ("number", "jobs", "hand_out")
@@ -1598,28 +1606,34 @@ class MemberWelcome(_message.Message):
     def __init__(self, member_id: _Optional[int] = ..., heartbeat_ms: _Optional[int] = ..., group_id: _Optional[int] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ...) -> None: ...
 
 class JobsGiven(_message.Message):
-    __slots__ = ("ranges", "timeout_ms", "token", "settled", "time_ms")
+    __slots__ = ("ranges", "timeout_ms", "token", "settled", "time_ms", "delivery")
     RANGES_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     SETTLED_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    DELIVERY_FIELD_NUMBER: _ClassVar[int]
     ranges: _containers.RepeatedCompositeFieldContainer[JobRange]
     timeout_ms: int
     token: bytes
     settled: _containers.RepeatedCompositeFieldContainer[MemberSettled]
     time_ms: int
-    def __init__(self, ranges: _Optional[_Iterable[_Union[JobRange, _Mapping]]] = ..., timeout_ms: _Optional[int] = ..., token: _Optional[bytes] = ..., settled: _Optional[_Iterable[_Union[MemberSettled, _Mapping]]] = ..., time_ms: _Optional[int] = ...) -> None: ...
+    delivery: int
+    def __init__(self, ranges: _Optional[_Iterable[_Union[JobRange, _Mapping]]] = ..., timeout_ms: _Optional[int] = ..., token: _Optional[bytes] = ..., settled: _Optional[_Iterable[_Union[MemberSettled, _Mapping]]] = ..., time_ms: _Optional[int] = ..., delivery: _Optional[int] = ...) -> None: ...
 
 class MemberSettled(_message.Message):
-    __slots__ = ("number", "refused", "failure")
+    __slots__ = ("number", "refused", "failure", "ignored", "withholds")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     REFUSED_FIELD_NUMBER: _ClassVar[int]
     FAILURE_FIELD_NUMBER: _ClassVar[int]
+    IGNORED_FIELD_NUMBER: _ClassVar[int]
+    WITHHOLDS_FIELD_NUMBER: _ClassVar[int]
     number: int
     refused: _containers.RepeatedScalarFieldContainer[int]
     failure: Failure
-    def __init__(self, number: _Optional[int] = ..., refused: _Optional[_Iterable[int]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ...) -> None: ...
+    ignored: _containers.RepeatedCompositeFieldContainer[JobRange]
+    withholds: bool
+    def __init__(self, number: _Optional[int] = ..., refused: _Optional[_Iterable[int]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., ignored: _Optional[_Iterable[_Union[JobRange, _Mapping]]] = ..., withholds: bool = ...) -> None: ...
 
 class PartitionsGiven(_message.Message):
     __slots__ = ("partitions", "within_ms", "token")
@@ -1788,16 +1802,18 @@ class QueuePartition(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., ready: _Optional[int] = ..., delayed: _Optional[int] = ..., in_hand: _Optional[int] = ..., records: _Optional[_Iterable[_Union[QueuedRecord, _Mapping]]] = ...) -> None: ...
 
 class QueuedRecord(_message.Message):
-    __slots__ = ("offset", "attempts", "member", "wait_ms")
+    __slots__ = ("offset", "attempts", "member", "wait_ms", "held_ms")
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    HELD_MS_FIELD_NUMBER: _ClassVar[int]
     offset: int
     attempts: int
     member: str
     wait_ms: int
-    def __init__(self, offset: _Optional[int] = ..., attempts: _Optional[int] = ..., member: _Optional[str] = ..., wait_ms: _Optional[int] = ...) -> None: ...
+    held_ms: int
+    def __init__(self, offset: _Optional[int] = ..., attempts: _Optional[int] = ..., member: _Optional[str] = ..., wait_ms: _Optional[int] = ..., held_ms: _Optional[int] = ...) -> None: ...
 
 class DeleteGroupRequest(_message.Message):
     __slots__ = ("group",)

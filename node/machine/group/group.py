@@ -188,6 +188,8 @@ class Group:
     # The last generation of Kafka consumers; replaced, never modified.
     classic: entry_pb2.Generation | None = None
     is_incremental: bool = False  # a Kafka group whose last members used the consumer protocol (KIP-848)
+    paused_stamp: int = 0  # of the command that paused the queue
+    paused_ms: int = 0
     # Without the deferred changes; any other change resets it to None.
     frozen: FrozenGroup | PatchedGroup | None = None
 
@@ -337,6 +339,8 @@ class Group:
                 has_committed=self.has_committed,
                 classic=self.classic,
                 is_incremental=self.is_incremental,
+                paused_stamp=self.paused_stamp,
+                paused_ms=self.paused_ms,
                 members=[member.to_state() for member in self.members.values()],
             )
             topics = {topic_id: ownership.copy() for topic_id, ownership in self.topics.items()}
@@ -361,6 +365,7 @@ class Group:
         )
         made.classic = deepcopy(state.classic) if state.HasField("classic") else None
         made.is_incremental = state.is_incremental
+        made.paused_stamp, made.paused_ms = state.paused_stamp, state.paused_ms
         made.members = {each.member_id: Member.of(each) for each in state.members}
         made.topics = {each.topic_id: Ownership.of(each) for each in state.topics}
         made.history = history_of(map(attrgetter(*Event._fields), state.events))

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from quorumlog.node.machine.group.group import Group
-from quorumlog.node.service.group.queue import dispatcher, queue_partition
+from quorumlog.node.service.group.queue import circuit_breaker, queue_partition
 from quorumlog.node.service.group.queue.dispatcher import HELLO_S, Dispatcher, Job
 from quorumlog.node.service.group.queue.queue_partition import Range
 from quorumlog.node.service.group.subscribers import Subscribers
@@ -355,7 +355,7 @@ def test_every_record_is_done_in_the_end(side: Side, seed: int) -> None:
 
 
 def test_a_queue_whose_jobs_all_die_is_paused_and_tried(side: Side, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(dispatcher, "DEAD_MAX", 3)
+    monkeypatch.setattr(circuit_breaker, "DEAD_MAX", 3)
     member = side.join("a", 10)
     side.given()
 
@@ -372,7 +372,7 @@ def test_a_queue_whose_jobs_all_die_is_paused_and_tried(side: Side, monkeypatch:
     side.settle(3, 1, given_up=pb.DEAD)
     first = desired_settings()
     assert first is not None
-    assert first.paused_for_ms == dispatcher.PAUSE_MS
+    assert first.paused_for_ms == circuit_breaker.PAUSE_MS
     side.settle(4, 6, given_up=pb.ENDED)
     assert side.given() == {}
     side.now_s += 301

@@ -1,6 +1,8 @@
 """Queues: consumer groups whose members share partitions record by record.
 
     dispatcher.py       Dispatcher: assigns jobs to workers; no I/O
+    backlog.py          Backlog: chooses the topic and partition to serve next
+    circuit_breaker.py  CircuitBreaker: pauses a queue whose jobs all fail
     queue_partition.py  QueuePartition: the delivery state of each record in one partition
     manager.py          QueueManager: runs a dispatcher for each queue on the leader
     member_jobs.py      MemberJobs: a worker's jobs in flight, and its acknowledgements

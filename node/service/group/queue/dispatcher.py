@@ -4,6 +4,8 @@ Jobs in flight are tracked only in the leader's memory. After a failover, the ne
 until all workers have reported the jobs that they hold, or until HELLO_S has passed. So a failover redelivers
 a job only if its worker has failed or reconnects too late.
 
+The least loaded worker is served first, and no worker prefetches a job that another one could start at once.
+
 To keep idle partitions free of cost, only *active* ones are examined: those with jobs that are in flight,
 delayed or waiting for a retry, and those with an append or acknowledgement since the last dispatch. A
 partition has a QueuePartition only while the leader knows more about it than its committed offset. Objects
@@ -12,9 +14,8 @@ for all partitions of all queues could take a gigabyte, and each full garbage co
 
 from __future__ import annotations
 
-import heapq
-from collections import Counter, deque
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
@@ -25,7 +26,9 @@ from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.group.settled import Run
 from quorumlog.node.machine.topics import Topics
 from quorumlog.node.service.group.assignors import PartitionKey
-from quorumlog.node.service.group.queue.queue_partition import QueuePartition, Range
+from quorumlog.node.service.group.queue.backlog import Backlog
+from quorumlog.node.service.group.queue.circuit_breaker import REASON, CircuitBreaker
+from quorumlog.node.service.group.queue.queue_partition import InFlight, QueuePartition, Range
 from quorumlog.node.service.group.subscribers import Subscribers
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.delays import PREFIX, READY, topic_of
@@ -34,124 +37,6 @@ from quorumlog.proto.protocol import FOR_EVER_MS, HANDLER_TIMEOUT_MS
 HELLO_S: Final = 3.0
 WANT_MAX: Final = 1_000
 _SETTLE_S: Final = 5.0  # the leader retries its own settle if it is not applied by then
-DEAD_MAX: Final = 100  # per WINDOW_S
-WINDOW_S: Final = 60.0
-PAUSE_MS: Final = 300_000
-REASON: Final = f"more than {DEAD_MAX} jobs a minute became dead letters"
-_ASK_S: Final = 5.0  # a proposal is repeated if it is not applied by then
-
-
-class Backlog:
-    """Counts the jobs that are ready in each partition of a queue, and chooses the partition to serve next.
-
-    Topics take turns by weight. The partitions of a topic are served round-robin.
-    """
-
-    def __init__(self) -> None:
-        self.total = 0  # ready records
-        # Ready records by topic id and partition, in serving order. Zeros are omitted.
-        self._ready: dict[int, dict[int, int]] = {}
-        self._served: dict[int, float] = {}  # topic id -> records dispatched, divided by its weight
-        # Heaps by subscription, for the current round.
-        self._turns: dict[frozenset[int], list[tuple[float, int]]] = {}
-
-    def count(self, place: PartitionKey, records: int) -> None:
-        """Set the number of jobs that are ready for delivery in a partition."""
-        topic_id, partition = place
-        counts = self._ready.setdefault(topic_id, {})
-        self.total += records - counts.get(partition, 0)
-        counts[partition] = records
-        if not records:
-            del counts[partition]
-        if not counts:
-            del self._ready[topic_id]
-
-    def forget(self, topic_id: int) -> None:
-        """Remove the jobs of a deleted topic."""
-        self.total -= sum(self._ready.pop(topic_id, {}).values())
-
-    def begin_round(self) -> None:
-        """Rebase the per-topic delivery counts, so that a topic that was idle cannot starve the others."""
-        served = {topic_id: self._served.get(topic_id, 0.0) for topic_id in self._ready}
-        least = min(served.values(), default=0.0)
-        self._served = {topic_id: records - least for topic_id, records in served.items()}
-        self._turns.clear()
-
-    def serve(self, place: PartitionKey, share: float) -> None:
-        """Record a delivery for fair scheduling. `share` is the job count divided by the topic's weight."""
-        topic_id, partition = place
-        counts = self._ready.get(topic_id, {})
-        if partition in counts:
-            counts[partition] = counts.pop(partition)
-        self._served[topic_id] += share
-
-    def in_turn(self, topic_ids: frozenset[int]) -> Generator[PartitionKey, None, None]:
-        """Yield the partitions with ready jobs, least served topic first. Close the iterator after use."""
-        heap = self._turns.get(topic_ids)
-        if heap is None:
-            heap = sorted((served, each) for each, served in self._served.items() if each in topic_ids)
-            self._turns[topic_ids] = heap
-        passed = []
-        try:
-            while heap:
-                served, topic_id = heapq.heappop(heap)
-                counts = self._ready.get(topic_id)
-                if counts and served != self._served[topic_id]:
-                    heapq.heappush(heap, (self._served[topic_id], topic_id))
-                elif counts:
-                    passed.append((served, topic_id))
-                    for partition in list(counts):
-                        yield topic_id, partition
-        finally:
-            for each in passed:
-                heapq.heappush(heap, each)
-
-
-class CircuitBreaker:
-    """Pauses a queue whose jobs all fail, so that an outage does not drain it into the dead letters.
-
-    After the pause one job is tried. If it fails, the queue pauses again.
-    """
-
-    def __init__(self) -> None:
-        self._dead: deque[float] = deque()  # the times of recent dead letters
-        self._wants: bool | None = None  # whether the queue should be paused
-        self._asked_s = float("-inf")
-
-    def is_trying(self, settings: entry_pb2.GroupSettings) -> bool:
-        """Return whether the circuit breaker is open or half-open, so at most one trial job may run."""
-        return settings.pause_reason == REASON
-
-    def settled(self, settle: entry_pb2.Settle, now_s: float) -> None:
-        """Count job successes, failures and dead letters, to decide whether to pause or resume the queue."""
-        if settle.given_up == entry_pb2.DEAD:
-            self._dead.append(now_s)
-            while self._dead[0] < now_s - WINDOW_S:
-                self._dead.popleft()
-            if len(self._dead) > DEAD_MAX:
-                self._wants = True
-        elif settle.failed:
-            self._wants = True if self._wants is None else self._wants
-        elif settle.runs and not settle.given_up:
-            self._wants = False
-
-    def desired_settings(
-        self, settings: entry_pb2.GroupSettings, now_s: float
-    ) -> entry_pb2.GroupSettings | None:
-        """Return new queue settings if the circuit breaker wants to pause or resume the queue, or None."""
-        wants, self._wants = self._wants, None
-        is_paused = self.is_trying(settings)
-        should = wants if is_paused else wants and len(self._dead) > DEAD_MAX
-        if should is None or (not is_paused and not should) or now_s < self._asked_s + _ASK_S:
-            return None
-        self._asked_s = now_s
-        self._dead.clear()
-        changed = entry_pb2.GroupSettings()
-        changed.CopyFrom(settings)
-        # The number differs from the last one, which identifies a new pause.
-        pause_ms = PAUSE_MS + (settings.paused_for_ms == PAUSE_MS)
-        changed.paused_for_ms, changed.pause_reason = (pause_ms, REASON) if should else (0, "")
-        return changed
 
 
 class Job(NamedTuple):
@@ -182,20 +67,22 @@ class Dispatcher:
         self.topic_ids = frozenset[int]()  # the topics for which appended() must be called
         self._loads = Counter[int]()  # records in flight, by member
         self._wants: dict[int, int] = {}  # connected member's id -> its limit of records in flight
+        self._concurrency: dict[int, int] = {}  # member id -> the jobs that it runs at a time, if it has said
         self._silent = set(group.members)  # members that have not reported their jobs
         self._begins_s = now_s + HELLO_S
         self._read: dict[int, frozenset[int]] = {}  # member id -> ids of its topics
         self._budget = _Budget(now_s)
         self.breaker = CircuitBreaker()
-        self._pause: tuple[int, str] = 0, ""  # as the settings say
+        self._pause: tuple[int, str, int] = 0, "", 0  # its length, reason and stamp
         self._paused_until_s = 0.0
         self.changed(now_s)
 
     # Members.
 
-    def want(self, member_id: int, records: int) -> None:
-        """Set the maximum number of jobs that a worker may have in flight."""
+    def want(self, member_id: int, records: int, concurrency: int = 0) -> None:
+        """Set how many jobs a worker may have in flight. Those beyond `concurrency` are only prefetched."""
         self._wants[member_id] = min(records, WANT_MAX)
+        self._concurrency[member_id] = concurrency or max(1, records)
 
     def worker_of(self, topic_id: int) -> int | None:
         """Return the id of a connected worker that wants jobs of a topic, if there is one."""
@@ -218,7 +105,8 @@ class Dispatcher:
             partition = self._activate(job.place, now_s)
             offsets = range(job.records.first, job.records.first + job.records.count)
             brought.setdefault(job.place, set()).update(offsets)
-            for lost in partition.held(member_id, job.records, self._end(job.place), self._until_s(now_s)):
+            until_s = self._until_s(now_s - job.records.timed_s)
+            for lost in partition.held(member_id, job.records, self._end(job.place), now_s, until_s):
                 yield job._replace(records=lost)
         for place, partition in self._active.items():  # these were in transit when its stream broke
             known = [offset for offset, held in partition.in_flight.items() if held.member_id == member_id]
@@ -252,10 +140,11 @@ class Dispatcher:
     # The log.
 
     def changed(self, now_s: float) -> Iterable[Job]:
-        """Adopt the queue's new workers, settings and offsets. Return the jobs revoked by an offset reset."""
+        """Adopt the queue's new workers, settings and offsets. Return the jobs that workers have lost."""
         group, lost = self.group, list[Job]()
         self._silent &= group.members.keys()
         self._wants = {member: count for member, count in self._wants.items() if member in group.members}
+        self._concurrency = {member: self._concurrency[member] for member in self._wants}
         for topic_id, ownership in group.topics.items():
             state = ownership.offsets.tobytes() + ownership.granted_at.tobytes()
             if self._seen.get(topic_id) != state:
@@ -266,9 +155,9 @@ class Dispatcher:
                 del self._seen[topic_id]
                 self._backlog.forget(topic_id)
             for place in [place for place in self._partitions if place[0] not in group.topics]:
-                self._close(place)
+                lost += self._close(place)
         self.timed_topics = [topic_id for topic_id, each in group.topics.items() if each.timers is not None]
-        self._follow_subscriptions()
+        lost += self._follow_subscriptions()
         self._follow_pause(now_s)
         return lost
 
@@ -276,12 +165,14 @@ class Dispatcher:
         """Note that a partition may have new records."""
         self._uncounted[place] = None
 
-    def settled(self, settle: entry_pb2.Settle, now_s: float) -> None:
-        """Update the delivery state after job acknowledgements or failures were committed."""
+    def settled(self, settle: entry_pb2.Settle, now_s: float) -> list[Job]:
+        """Follow committed acknowledgements and failures. Return the failed jobs that were in flight."""
         place = settle.topic_id, settle.partition
-        if self.granted_at(place) == settle.granted_at:
-            self._activate(place, now_s).settled(settle, now_s)
-            self.breaker.settled(settle, now_s)
+        if self.granted_at(place) != settle.granted_at:
+            return []
+        partition = self._activate(place, now_s)
+        self.breaker.settled(settle, now_s)
+        return _jobs(place, partition, partition.settled(settle, now_s))
 
     def moved(self, change: JobChange, now_s: float) -> list[Job]:
         """Follow jobs that have got timers, or were reopened or cancelled. Return those that workers lose."""
@@ -291,23 +182,19 @@ class Dispatcher:
         if change.topic_id not in self.timed_topics and self.group.topics[change.topic_id].timers is not None:
             self.timed_topics.append(change.topic_id)
         partition = self._activate(place, now_s)
-        closed = partition.moved([*change.closed, *change.deleted], change.reopened)
-        return [
-            Job(held.member_id, place, partition.granted_at, Range(offset, 1, held.attempt))
-            for offset, held in closed
-        ]
+        return _jobs(place, partition, partition.moved([*change.closed, *change.deleted], change.reopened))
 
     def _follow_topic(self, topic_id: int, ownership: Ownership, now_s: float) -> Iterator[Job]:
-        """Sync the queue with a topic's partitions and offsets. Yield the jobs revoked by an offset reset."""
+        """Sync the queue with a topic's partitions and offsets. Yield the jobs lost to a seek or trim."""
+        topic = self._topics.with_id(topic_id)
         for number in range(len(ownership)):
             place, offset = (topic_id, number), ownership.offset(number)
             if (known := self._partitions.get(place)) is not None:
                 if known.granted_at == ownership.granted_at[number]:
-                    known.drop_deleted()
+                    start = 0 if topic is None else topic.partitions[number].start_offset
+                    yield from _jobs(place, known, known.drop_deleted(start))
                 else:
-                    for each, held in known.in_flight.items():
-                        yield Job(held.member_id, place, known.granted_at, Range(each, 1, held.attempt))
-                    self._close(place)
+                    yield from self._close(place)
             if number in ownership.settled:  # the delays of its failed jobs begin now
                 self._activate(place, now_s)
             elif offset is not None and offset < self._end(place):
@@ -320,23 +207,28 @@ class Dispatcher:
         partition = self._active[place] = self._partitions[place] = self.partition(place, now_s)
         return partition
 
-    def _close(self, place: PartitionKey) -> None:
-        self._partitions.pop(place).close()
+    def _close(self, place: PartitionKey) -> list[Job]:
+        """Forget a partition, and return its jobs in flight."""
+        partition = self._partitions.pop(place)
+        lost = _jobs(place, partition, partition.in_flight.items())
+        partition.close()
         self._active.pop(place, None)
+        return lost
 
-    def _follow_subscriptions(self) -> None:
-        """Revoke jobs of topics that a member has unsubscribed from, and activate newly subscribed topics."""
+    def _follow_subscriptions(self) -> list[Job]:
+        """Activate newly subscribed topics. Revoke and return the jobs of topics that a member has left."""
         subscribers, read = self._subscribers.of(self.group), dict[int, list[int]]()
         for topic_id, members in subscribers.items():
             for member_id in members:
                 read.setdefault(member_id, []).append(topic_id)
         self._read = {member_id: frozenset(topic_ids) for member_id, topic_ids in read.items()}
-        for (topic_id, _), partition in self._active.items():
+        lost = []
+        for place, partition in self._active.items():
             for offset, held in list(partition.in_flight.items()):
-                if held.member_id in self.group.members and topic_id not in self._read.get(
-                    held.member_id, ()
-                ):
+                is_read = place[0] in self._read.get(held.member_id, ())
+                if held.member_id in self.group.members and not is_read:
                     partition.give_back(held.member_id, [offset])
+                    lost += _jobs(place, partition, [(offset, held)])
         lanes = self._topics.named(topic_of(self.group.group_id))
         read_ahead = [
             each.topic_id
@@ -350,6 +242,7 @@ class Dispatcher:
             for number, (stored, each) in enumerate(zip(offsets, topic.partitions, strict=False)):
                 if stored <= each.next_offset:  # the column has the offset plus one
                     self.appended((topic.topic_id, number))
+        return lost
 
     # Dispatching.
 
@@ -362,18 +255,34 @@ class Dispatcher:
         if now_s < self._paused_until_s:
             return
         in_flight = self._loads
-        hungry = [member for member, wanted in self._wants.items() if wanted > in_flight[member]]
-        if not hungry:
+        space = sum(max(0, wanted - in_flight[member]) for member, wanted in self._wants.items())
+        if not space or not self._backlog.total:
             return
         self._backlog.begin_round()
         total = sum(in_flight.values())
         most = self._budget.most(self.group.settings, total, now_s)
         if self.breaker.is_trying(self.group.settings):
             most = min(most, 1 - total)
+        if (
+            min(most, self._backlog.total) < space
+        ):  # else all get their fill, and one pass makes longer ranges
+            running = {
+                member: min(wanted, self._concurrency[member]) for member, wanted in self._wants.items()
+            }
+            for job in self._fill(running, most, now_s):
+                most -= job.records.count
+                yield job
+        yield from self._fill(self._wants, most, now_s)
+
+    def _fill(self, limits: Mapping[int, int], most: int, now_s: float) -> Iterator[Job]:
+        """Share up to `most` jobs among the workers, least loaded first, until each has reached its limit."""
+        in_flight = self._loads
+        hungry = [member for member, limit in limits.items() if limit > in_flight[member]]
+        hungry.sort(key=lambda member: in_flight[member] / self._concurrency[member])
         while self._backlog.total and hungry and most > 0:
             share = max(1, self._backlog.total // len(hungry))
             for member_id in list(hungry):
-                wanted = min(self._wants[member_id] - in_flight[member_id], share, most)
+                wanted = min(limits[member_id] - in_flight[member_id], share, most)
                 job = self._next(member_id, wanted, now_s) if wanted > 0 else None
                 if job is None:
                     hungry.remove(member_id)
@@ -386,13 +295,13 @@ class Dispatcher:
         """Yield the jobs that timed out or crashed their worker. The caller must record them as failed."""
         for place, partition in self._active.items():
             for offset in partition.overdue(self.group.members.keys(), self._wants.keys(), now_s):
-                attempt = partition.attempt(offset)
-                yield self.take_over(place, Range(offset, 1, attempt), now_s)
+                holder, records = partition.in_flight[offset], Range(offset, 1, partition.attempt(offset))
+                yield self.take_over(place, records, now_s)._replace(member_id=holder.member_id)
 
     def take_over(self, place: PartitionKey, records: Range, now_s: float) -> Job:
         """Withhold jobs from all workers for a limited time, while the leader replicates their outcome."""
         partition = self._activate(place, now_s)
-        partition.take(0, records, now_s + _SETTLE_S)
+        partition.take(0, records, now_s, now_s + _SETTLE_S)
         return Job(0, place, partition.granted_at, records)
 
     def withdraw(self, place: PartitionKey, end: int, before_ms: int, now_s: float) -> list[Run]:
@@ -430,6 +339,38 @@ class Dispatcher:
     def credit_waits(self, since_ms: Callable[[int], int], now_s: float) -> None:
         for partition in self._active.values():
             partition.credit_waits(since_ms, now_s)
+
+    def credit_pause(self, passed_ms: int, now_s: float) -> None:
+        """Shorten a timed pause by the time that has passed since it began, perhaps under another leader."""
+        left_ms = self.group.settings.paused_for_ms - passed_ms
+        self._paused_until_s = min(self._paused_until_s, now_s + left_ms / 1000)
+
+    def stop_reason(self, now_s: float) -> str:
+        """Return how the circuit breaker or a partition's limit keeps jobs from workers, or ""."""
+        if self.breaker.is_trying(self.group.settings) and now_s < self._paused_until_s:
+            return f"the circuit breaker has paused it, because {REASON}"
+        for place, partition in self._partitions.items():
+            if self.is_source(place) and (limit := partition.limit_reached(self._end(place), now_s)):
+                return f"partition {place[1]} of a topic has {limit}"
+        return ""
+
+    def withholds_jobs(self, member_id: int, now_s: float) -> bool:
+        """After a dispatch, return whether a worker would get more jobs but for a limit or the breaker.
+
+        An operator's pause does not count, nor does `max_in_flight` if only this worker can make space.
+        """
+        topic_ids, is_trying = (
+            self._read.get(member_id, frozenset()),
+            self.breaker.is_trying(self.group.settings),
+        )
+        if now_s < self._paused_until_s and not is_trying:
+            return False
+        for place, partition in self._partitions.items():
+            if place[0] in topic_ids and partition.limit_reached(self._end(place), now_s):
+                return True
+        most, total = self.group.settings.max_in_flight, sum(self._loads.values())
+        is_limited = is_trying or self._budget.next_s > now_s or self._loads[member_id] < most <= total
+        return is_limited and self._backlog.has_any(topic_ids)
 
     def is_pause_over(self, now_s: float) -> bool:
         """Return whether a user paused the queue for a limited time, and that time has now elapsed."""
@@ -501,7 +442,7 @@ class Dispatcher:
                 isolated = partition.has_isolated and not any(
                     member_id in each.isolating for each in self._active.values()
                 )
-                records = partition.give(member_id, most, end, self._until_s(now_s), isolated=isolated)
+                records = partition.give(member_id, most, end, now_s, self._until_s(now_s), isolated=isolated)
                 self._backlog.count(place, partition.ready(end, now_s))
                 if records is not None:
                     self._backlog.serve(place, records.count / weight_of(self.group.settings, topic.name))
@@ -533,7 +474,7 @@ class Dispatcher:
     def _follow_pause(self, now_s: float) -> None:
         """If the queue's pause setting has changed, compute when the pause ends, counting from now."""
         settings = self.group.settings
-        pause = settings.paused_for_ms, settings.pause_reason
+        pause = settings.paused_for_ms, settings.pause_reason, self.group.paused_stamp
         if pause != self._pause:
             self._pause = pause
             for_ever = settings.paused_for_ms == FOR_EVER_MS
@@ -578,6 +519,13 @@ def weight_of(settings: entry_pb2.GroupSettings, topic: str) -> int:
     matching = (each for each in weights if "*" in each and fnmatchcase(topic, each))
     longest = max(sorted(matching), key=len, default=None)
     return 1 if longest is None else max(1, weights[longest])
+
+
+def _jobs(place: PartitionKey, partition: QueuePartition, held: Iterable[tuple[int, InFlight]]) -> list[Job]:
+    return [
+        Job(each.member_id, place, partition.granted_at, Range(offset, 1, each.attempt))
+        for offset, each in held
+    ]
 
 
 def _offsets(job: Job) -> range:

@@ -177,5 +177,6 @@ def _partition_of(
             attempts=partition.attempt(offset) - 1,
             member=member.label if member is not None else "",
             wait_ms=max(0, math.ceil((until_s[offset] - now_s) * 1000)),
+            held_ms=0 if held is None else int((now_s - held.since_s) * 1000),
         )
     return described

@@ -11,7 +11,7 @@ from dataclasses import replace
 from itertools import groupby, islice
 from typing import Any, Final, Protocol
 
-from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.refusal import Refusal, require
 from quorumlog.node.base.signal import Signal
 from quorumlog.node.base.yield_budget import SLICE_US, YieldBudget
 from quorumlog.node.machine.group.settled import Failure, Settled
@@ -22,7 +22,7 @@ from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.node.service.group.assignors import PartitionKey
 from quorumlog.node.service.group.coordinator import LeaseClock
 from quorumlog.node.service.group.queue.ack_batcher import AckBatcher, AckTarget
-from quorumlog.node.service.group.queue.dead_letters import DeadLetters
+from quorumlog.node.service.group.queue.dead_letters import DeadLetters, storable_reason
 from quorumlog.node.service.group.queue.deleted_jobs import DeletedJobs
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher, Job
 from quorumlog.node.service.group.queue.gaps import Gaps
@@ -31,10 +31,11 @@ from quorumlog.node.service.group.queue.queue_partition import Range
 from quorumlog.node.service.group.queue.scheduler import JobScheduler
 from quorumlog.node.service.group.subscribers import Subscribers
 from quorumlog.proto import entry_pb2
-from quorumlog.proto.delays import MAX_DELAY_MS, PARTITIONS
+from quorumlog.proto.delays import LEVEL_7_RETRY_MS, MAX_DELAY_MS, PARTITIONS
 from quorumlog.proto.features import Feature
-from quorumlog.proto.protocol import MAX_ATTEMPTS
+from quorumlog.proto.protocol import FOR_EVER_MS, MAX_ATTEMPTS
 from quorumlog.proto.reason import Reason
+from quorumlog.proto.stamp import raft_index_of
 from quorumlog.proto.tasks import spawn
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.storage.errors import KeyMissing, NotReplicated, StorageError
@@ -43,7 +44,7 @@ logger = logging.getLogger("quorumlog.node.service.group.queue.keeper")  # stabl
 
 BACK_OFF_MS: Final = 1_000, 5_000, 30_000, 120_000, 600_000  # after the first failure, the second, ...
 _SPREAD: Final = 0.2  # jitter, so that jobs that failed together are not retried together
-_LEVEL_7_DELAY_MS: Final = 2**32 - 1  # nodes of 0.8.0 would cut a longer one, and so compute another state
+_DELIVERY_BITS: Final = 16  # the low bits of a delivery number count the deliveries after one Raft index
 _CONFIRM_S: Final = 5.0
 _EXPIRE_S: Final = 2.0
 _RANGES_MAX: Final = 250  # dispatched in one turn of the event loop: about 10 ms
@@ -64,8 +65,8 @@ class QueueMember(Protocol):
     def give(self, jobs: Iterable[Job]) -> None:
         """Deliver these jobs to the worker."""
 
-    def lose(self, jobs: Iterable[Job]) -> None:
-        """Tell the member that these jobs were reassigned."""
+    def lose(self, jobs: Iterable[Job], reason: str) -> None:
+        """Tell the member that these jobs are no longer its own."""
 
     def report_deleted(self, jobs: Iterable[Job]) -> None:
         """Tell the member that these jobs were deleted before the queue had completed them."""
@@ -89,6 +90,7 @@ class QueueManager:
         self._by_topic: dict[int, dict[int, Dispatcher]] = {}  # by topic id and group id: see `topic_ids`
         self._due: dict[int, float] = {}  # group id -> when it may have jobs to dispatch
         self.failures = Counter[int]()  # attempts that this leader saw fail, by group id
+        self._delivery = 0  # the last delivery number
         self._clock: LeaseClock | None = None
         self._expires_s = 0.0  # when to look for records that are too old
         self._overdue_s = 0.0  # when to check for abandoned or timed-out records
@@ -126,21 +128,59 @@ class QueueManager:
         dispatcher = self._current(group_id)
         return None if dispatcher is None or self._clock is None else (dispatcher, self._clock())
 
+    def stop_reason(self, group_id: int) -> str:
+        """Return why a queue cannot deliver its jobs; "" if it can, or if this node is not the leader.
+
+        What an operator has asked for, such as a pause or a rate limit, is no reason.
+        """
+        found = self.dispatcher(group_id)
+        if found is None:
+            return ""
+        return found[0].stop_reason(found[1]) or self._scheduling_problem(found[0])
+
+    def _scheduling_problem(self, dispatcher: Dispatcher) -> str:
+        """Return why a step of JobScheduler fails that the queue still needs, or ""."""
+        for (group_id, topic_id, number), problem in self.scheduler.problems.items():
+            if group_id == dispatcher.group.group_id and (
+                topic_id in dispatcher.timed_topics
+                if number is None
+                else (topic_id, number) in dispatcher.to_schedule
+            ):
+                return f"its delayed jobs cannot be scheduled: {problem}"
+        return ""
+
+    def next_delivery(self, where: AckTarget) -> int:
+        """Return a number above that of every earlier delivery, by any leader.
+
+        It begins with the applied index, which is higher under each new leader, and after a restore.
+        """
+        first = self._machine.applied_index << _DELIVERY_BITS
+        self._delivery = max(self._delivery + 1, first)
+        if self._delivery - first >= 1 << (_DELIVERY_BITS - 1):  # an empty entry raises the index in time
+            self._spawn(self.ack_batcher.settle(where, ()))
+        return self._delivery
+
     def wake(self, group_id: int) -> None:
         """Note that a queue may have jobs to dispatch."""
         self._due[group_id] = 0.0
         self._awake.fire()
 
-    async def dispatch_now(self, member: QueueMember) -> None:
-        """Dispatch a member's ready jobs now. Raises Refusal or raft.errors if this node is not ready."""
+    async def dispatch_now(self, member: QueueMember) -> bool:
+        """Dispatch a member's ready jobs now, and return whether a limit or a fault withholds others.
+
+        Raises Refusal or raft.errors if this node is not ready.
+        """
         await self._raft_group.consensus.read_index(_CONFIRM_S)  # a deposed leader sees no new jobs
         found = self.dispatcher(member.group_id)
         if found is None or found[0].awaits_reports(found[1]):
             raise Refusal(Reason.NO_LEADER, "the new leader is not ready yet; retry")
         is_complete = self._dispatch(*found)
+        if self._scheduling_problem(found[0]) or found[0].withholds_jobs(member.member_id, found[1]):
+            return True
         is_scheduling = self.scheduler.is_busy(member.group_id)
         if not is_complete or is_scheduling or member.member_id in self._checking.values():
             raise Refusal(Reason.BUSY, "the leader has not finished dispatching the ready jobs; retry")
+        return False
 
     async def is_gap(self, queue: str, place: TopicPartition, offset: int) -> bool:
         """Return whether an offset within a partition has no record. Raises the errors of Gaps.find()."""
@@ -167,7 +207,7 @@ class QueueManager:
             for change in changes:
                 self._deleted.add_waiting(change)
                 if (dispatcher := self._dispatchers.get(change.group_id)) is not None:
-                    self._notify_lost(dispatcher.moved(change, now_s))
+                    self._notify_lost(dispatcher.moved(change, now_s), "it was cancelled or deleted")
                     self.wake(change.group_id)
         for group_id in changed:
             if left_us <= 0 and group_id in self._dispatchers:
@@ -180,7 +220,8 @@ class QueueManager:
             self._machine.groups.settles = []
             for settle in settles:
                 if (dispatcher := self._current(settle.group_id)) is not None:
-                    dispatcher.settled(settle, now_s)
+                    if failed := dispatcher.settled(settle, now_s):  # perhaps by the report of an older run
+                        self._notify_lost(failed, "this attempt has failed")
                     self.wake(settle.group_id)
                     if settle.failed:
                         self.failures[settle.group_id] += len(settle.failed)
@@ -214,7 +255,9 @@ class QueueManager:
             self.scheduler.forget(group_id)
         elif dispatcher is not None:
             self._expires_s = self._overdue_s = 0.0  # settings changed, or a member left
-            self._notify_lost(dispatcher.changed(now_s))
+            self._notify_lost(
+                dispatcher.changed(now_s), "it was deleted, or the queue's offsets or topics changed"
+            )
         elif group.kind == entry_pb2.GROUP_QUEUE:
             dispatcher = Dispatcher(group, self._machine.topics, self._subscribers, now_s)
             self._dispatchers[group_id] = dispatcher
@@ -225,10 +268,18 @@ class QueueManager:
         if (dispatcher := self._dispatchers.get(group_id)) is not None:
             for topic_id in dispatcher.topic_ids:
                 self._by_topic.setdefault(topic_id, {})[group_id] = dispatcher
+            self._credit_pause(dispatcher, now_s)
             self.wake(group_id)
             partition_count = max(partition_count, dispatcher.group.partition_count)
         self._raft_group.tails.has_queues = bool(self._by_topic)
         return _LOOK_US + _PARTITION_US * partition_count
+
+    def _credit_pause(self, dispatcher: Dispatcher, now_s: float) -> None:
+        group = dispatcher.group
+        if group.paused_stamp and 0 < group.settings.paused_for_ms < FOR_EVER_MS:
+            stopwatch = self._raft_group.stopwatch
+            passed_ms = stopwatch.since_entry_ms(raft_index_of(group.paused_stamp), group.paused_ms)
+            dispatcher.credit_pause(passed_ms, now_s)
 
     # Leading.
 
@@ -298,7 +349,9 @@ class QueueManager:
                 logger.exception("queue %s: failed to deliver jobs", dispatcher.group.name)
 
     def _settle_overdue(self, dispatcher: Dispatcher, now_s: float) -> None:
-        for job in list(dispatcher.overdue(now_s)):
+        overdue = list(dispatcher.overdue(now_s))
+        self._notify_lost(overdue, "the handler timed out")
+        for job in overdue:
             where = AckTarget(dispatcher.group.group_id, job.place, job.granted_at)
             held = "its worker disconnected or timed out"
             self._spawn(self.fail(where, job.records, held))
@@ -380,13 +433,13 @@ class QueueManager:
         await propose_one(self._raft_group, entry_pb2.Operation(configure_group=change), PROPOSAL_S)
         logger.warning("queue %d: %s", change.group_id, change.settings.pause_reason or "resumed")
 
-    def _notify_lost(self, jobs: Iterable[Job]) -> None:
+    def _notify_lost(self, jobs: Iterable[Job], reason: str) -> None:
         lost: dict[int, list[Job]] = {}
         for job in jobs:
             lost.setdefault(job.member_id, []).append(job)
         for member_id, each in lost.items():
             if member_id in self._members:
-                self._members[member_id].lose(each)
+                self._members[member_id].lose(each, reason)
 
     # Outcomes.
 
@@ -413,17 +466,20 @@ class QueueManager:
             why = entry_pb2.ENDED if final else entry_pb2.DEAD
             await self.dead_letters.dead_letter(group, where, offset, attempt, reason, why)
         elif final:
+            reason = storable_reason(self._raft_group, reason)
             await self.ack_batcher.give_up(where, [(offset, offset + 1)], entry_pb2.ENDED, reason)
         else:
             if delay_ms is None:
                 delay_ms = BACK_OFF_MS[min(attempt, len(BACK_OFF_MS)) - 1]
                 delay_ms = int(delay_ms * random.uniform(1 - _SPREAD, 1 + _SPREAD))
-            longest_ms = MAX_DELAY_MS if self._machine.has(Feature.JOB_TIMERS) else _LEVEL_7_DELAY_MS
-            failure = Failure(attempt, min(delay_ms, longest_ms))
+            if delay_ms > LEVEL_7_RETRY_MS:
+                require(self._machine, Feature.JOB_TIMERS, "a retry after more than 49 days")
+            failure = Failure(attempt, min(delay_ms, MAX_DELAY_MS))
             await self.ack_batcher.settle(where, (), [(offset, failure)])
 
     async def _expire(self, dispatcher: Dispatcher, now_s: float) -> None:
-        """Discard jobs beyond the queue's maximum age. Also correct retry timers after a failover."""
+        """Discard jobs beyond the queue's maximum age. After a failover, correct the timers too."""
+        self._credit_pause(dispatcher, now_s)  # a node that has just started may not have known the time
         group, now_ms = dispatcher.group, self._raft_group.consensus.retention_time_ms
         if now_ms:
             dispatcher.credit_waits(self._raft_group.stopwatch.since_time_ms, now_s)

@@ -57,6 +57,7 @@ class MemberJobs:
         self._caller = caller
         self._held = self._jobs(join.jobs)
         self._wanted = join.want
+        self._concurrency = join.concurrency
         self._announces = join.announces
         self._wake = wake
         self._updates: list[service_pb2.GroupMessage] = []
@@ -66,8 +67,11 @@ class MemberJobs:
     # For the manager.
 
     def report_in_flight(self, dispatcher: Dispatcher, now_s: float) -> None:
-        self.lose(list(dispatcher.held(self.member_id, self._held, now_s)))
-        dispatcher.want(self.member_id, self._wanted)
+        self.lose(
+            list(dispatcher.held(self.member_id, self._held, now_s)),
+            "its worker was disconnected for too long",
+        )
+        dispatcher.want(self.member_id, self._wanted, self._concurrency)
 
     def give(self, jobs: Iterable[Job]) -> None:
         jobs = list(jobs)
@@ -80,13 +84,14 @@ class MemberJobs:
             timeout_ms=min(timeout_ms or HANDLER_TIMEOUT_MS, 2**32 - 1),
             token=token_at(self._machine, self._machine.applied_index),
             time_ms=self._consensus.cluster_time_ms,
+            delivery=self._manager.next_delivery(AckTarget(self.group_id, jobs[0].place, jobs[0].granted_at)),
         )
         self._send(pb.GroupMessage(jobs=given))
 
-    def lose(self, jobs: Iterable[Job]) -> None:
+    def lose(self, jobs: Iterable[Job], reason: str) -> None:
         ranges = self._ranges(jobs)
         if ranges:
-            self._send(pb.GroupMessage(lost_jobs=pb.JobRanges(ranges=ranges)))
+            self._send(pb.GroupMessage(lost_jobs=pb.JobRanges(ranges=ranges, reason=reason)))
 
     def report_deleted(self, jobs: Iterable[Job]) -> None:
         if ranges := self._ranges(jobs):
@@ -108,7 +113,7 @@ class MemberJobs:
         elif kind == "want":
             self._wanted = message.want.records
             if found is not None:
-                found[0].want(self.member_id, self._wanted)
+                found[0].want(self.member_id, self._wanted, self._concurrency)
                 self._manager.wake(self.group_id)
         elif kind == "extend" and found is not None:
             for job in self._jobs(message.extend.ranges):
@@ -151,9 +156,10 @@ class MemberJobs:
 
     async def _settle(self, settle: service_pb2.MemberSettle) -> None:
         answer = pb.MemberSettled(number=settle.number)
-        results = await asyncio.gather(*map(self._settle_in, settle.jobs), return_exceptions=True)
+        work = [self._settle_in(each, answer) for each in settle.jobs]
+        results = await asyncio.gather(*work, return_exceptions=True)
         if settle.hand_out and not any(results):
-            results += await asyncio.gather(self._manager.dispatch_now(self), return_exceptions=True)
+            results += await asyncio.gather(self._hand_out(answer), return_exceptions=True)
         for position, result in enumerate(results):
             if isinstance(result, Refusal) and result.refused.reason in _MOVED:
                 answer.refused.append(position)
@@ -163,7 +169,10 @@ class MemberJobs:
                 answer.failure.CopyFrom(failure_for(refused_at(self._machine, result)))
         self._send(pb.GroupMessage(settled=answer))
 
-    async def _settle_in(self, jobs: service_pb2.SettledJobs) -> None:
+    async def _hand_out(self, answer: service_pb2.MemberSettled) -> None:
+        answer.withholds = await self._manager.dispatch_now(self)
+
+    async def _settle_in(self, jobs: service_pb2.SettledJobs, answer: service_pb2.MemberSettled) -> None:
         """Replicate the member's job outcomes for one partition. Raises Refusal, raft.errors."""
         where = AckTarget(self.group_id, (jobs.topic_id, jobs.partition), jobs.granted_at)
         runs = list(runs_of(jobs.first, jobs.runs))
@@ -179,16 +188,40 @@ class MemberJobs:
         if jobs.runs:
             work.append(self._manager.ack_batcher.settle(where, runs))
         failed = [each for each in jobs.failed if not each.expired]
-        work += [self._fail(where, each) for each in failed[:_AT_ONCE]]
+        work += [self._fail(where, each, answer) for each in failed[:_AT_ONCE]]
         await _done(work)
         for first in range(_AT_ONCE, len(failed), _AT_ONCE):
-            await _done([self._fail(where, each) for each in failed[first : first + _AT_ONCE]])
+            await _done([self._fail(where, each, answer) for each in failed[first : first + _AT_ONCE]])
 
-    async def _fail(self, where: AckTarget, failed: service_pb2.FailedJob) -> None:
+    async def _fail(
+        self, where: AckTarget, failed: service_pb2.FailedJob, answer: service_pb2.MemberSettled
+    ) -> None:
+        """Replicate a rejection. If it comes too late to decide when the job returns, the answer says so."""
         records = Range(failed.offset, 1, failed.attempt)
         delay_ms = failed.delay_ms if failed.HasField("delay_ms") else None
         why = failed.reason[:_REASON_LENGTH_MAX] or "rejected by its worker"
-        await self._manager.fail(where, records, why, delay_ms, final=failed.final)
+        is_late = not failed.final and self._is_reassigned(where, records)
+        if not is_late:
+            await self._manager.fail(where, records, why, delay_ms, final=failed.final)
+        if is_late or (delay_ms and self._returns_sooner(where, records, delay_ms)):
+            answer.ignored.extend(self._ranges([Job(self.member_id, where.place, where.granted_at, records)]))
+
+    def _is_reassigned(self, where: AckTarget, records: Range) -> bool:
+        """Return whether another worker has taken over this attempt, so that the outcome is for it to say."""
+        found = self._manager.dispatcher(self.group_id)
+        partition = None if found is None else found[0].partitions.get(where.place)
+        held = None if partition is None else partition.in_flight.get(records.first)
+        return (
+            held is not None and held.attempt == records.attempt and held.member_id not in (0, self.member_id)
+        )
+
+    def _returns_sooner(self, where: AckTarget, records: Range, delay_ms: int) -> bool:
+        """Return whether an earlier failure of this attempt, such as a timeout, has set a shorter delay."""
+        group = self._machine.groups.find(self.group_id)
+        ownership = group.topics.get(where.place[0]) if isinstance(group, Group) else None
+        settled = None if ownership is None else ownership.settled.get(where.place[1])
+        failure = None if settled is None else settled.failed.get(records.first)
+        return failure is not None and (failure.attempts != records.attempt or failure.delay_ms < delay_ms)
 
     def _check_offsets(self, jobs: service_pb2.SettledJobs, runs: Iterable[Run]) -> None:
         """Raise Refusal if a worker acknowledges or fails jobs that do not exist, or that it may not read.
@@ -214,7 +247,9 @@ class MemberJobs:
         return jobs if sum(job.records.count for job in jobs) <= _RECORDS_MAX else []
 
     def _job(self, each: service_pb2.JobRange) -> Job:
-        records = Range(each.first, each.count, each.attempt)
+        records = Range(
+            each.first, each.count, each.attempt, held_s=each.held_ms / 1000, timed_s=each.timed_ms / 1000
+        )
         return Job(self.member_id, (each.topic_id, each.partition), each.granted_at, records)
 
     def _ranges(self, jobs: Iterable[Job]) -> list[service_pb2.JobRange]:

@@ -28,13 +28,17 @@ class Range:
     count: int
     attempt: int
     is_suspect: bool = False  # see QueuePartition
+    # As a worker reports them when it reconnects:
+    held_s: float = 0.0  # since it got the jobs
+    timed_s: float = 0.0  # since their handler timeout last started
 
 
 class InFlight(NamedTuple):
-    """The worker that holds a delivered job, the attempt number, and the processing deadline."""
+    """The worker that holds a delivered job, the attempt number, and when it got and must finish it."""
 
     member_id: int  # 0: the leader itself, which settles it
     attempt: int
+    since_s: float  # negative if an earlier leader delivered it
     until_s: float
     is_begun: bool = False  # tracked only for suspects
 
@@ -114,6 +118,14 @@ class QueuePartition:
         settled = self._settled
         return len(settled) >= CROWDED or any(offset in self._due for offset in settled.reopened)
 
+    def limit_reached(self, end: int, now_s: float) -> str:
+        """Return the limit that keeps some jobs before `end` from being delivered, or ""."""
+        if self.is_full and max(self.first_new, self._settled.last_end) < end:
+            return f"reached the limit of {MAX_SETTLED} failed jobs and out-of-order acknowledgements"
+        if len(self.in_flight) >= MAX_IN_HAND and self.count_ready(end, now_s):
+            return f"reached the limit of {MAX_IN_HAND} jobs in flight"
+        return ""
+
     def may_read_ahead(self, end: int) -> bool:
         """Return whether there is space to pass the delayed jobs from `end` on, or no other job to give."""
         size = len(self._settled)
@@ -182,7 +194,9 @@ class QueuePartition:
 
     # Dispatching and returning.
 
-    def give(self, member_id: int, most: int, end: int, until_s: float, *, isolated: bool) -> Range | None:
+    def give(
+        self, member_id: int, most: int, end: int, now_s: float, until_s: float, *, isolated: bool
+    ) -> Range | None:
         """Assign up to `most` consecutive jobs before offset `end` to a worker. Return them, or None.
 
         A job that is suspected of crashing workers is assigned only if `isolated` is true.
@@ -196,19 +210,19 @@ class QueuePartition:
             assert self.in_flight.keys().isdisjoint(offsets), (
                 f"jobs in flight must not be dispatched: {found}"
             )
-            self.take(member_id, found, until_s)
+            self.take(member_id, found, now_s, until_s)
         return found
 
-    def take(self, member_id: int, records: Range, until_s: float) -> None:
+    def take(self, member_id: int, records: Range, now_s: float, until_s: float) -> None:
         """Mark these jobs as held by a worker, with the processing deadline `until_s`."""
-        held = InFlight(member_id, records.attempt, until_s)
+        held = InFlight(member_id, records.attempt, now_s, until_s)
         for offset in range(records.first, records.first + records.count):
             self._hold(offset, held)
 
-    def held(self, member_id: int, records: Range, end: int, until_s: float) -> Iterator[Range]:
+    def held(self, member_id: int, records: Range, end: int, now_s: float, until_s: float) -> Iterator[Range]:
         """Register the jobs that a reconnected worker claims to hold, and yield those that it may not keep.
 
-        A claim fails if the job was reassigned, is completed, or is not before the partition's end `end`.
+        A claim fails if the job was reassigned, is completed or has failed since, or is not before `end`.
         """
         for offset in range(records.first, records.first + records.count):
             known = self.in_flight.get(offset)
@@ -216,8 +230,11 @@ class QueuePartition:
             is_its_own = known is not None and known.member_id == member_id
             is_unknown = self.next_offset <= offset < end or offset in self._settled.reopened
             is_free = known is None and is_unknown and self._is_open(offset)
+            is_free = is_free and records.attempt >= self.attempt(offset)
             if is_its_own or (is_free and len(self.in_flight) < MAX_IN_HAND):
-                self._hold(offset, InFlight(member_id, one.attempt, until_s, bool(known and known.is_begun)))
+                held = known or InFlight(member_id, one.attempt, now_s - records.held_s, until_s)
+                self._hold(offset, held._replace(until_s=until_s))
+                self._due.pop(offset, None)  # an earlier leader saw that delay end
                 if offset >= self.next_offset:
                     heapq.heappush(self._apart, offset)
             else:
@@ -261,15 +278,18 @@ class QueuePartition:
                 late.append(offset)
         return late
 
-    def drop_deleted(self) -> None:
-        """Forget in-flight jobs that retention or a trim has deleted, as they may never be acknowledged."""
+    def drop_deleted(self, start: int) -> list[tuple[int, InFlight]]:
+        """Forget the jobs before the committed offset. Return those in flight that are before `start`."""
         if not self.in_flight and not self._suspects:
-            return
-        start, reopened = self._offset, self._settled.reopened
-        for offset in [each for each in {*self.in_flight, *self._suspects} if each < start]:
+            return []
+        committed, reopened, deleted = self._offset, self._settled.reopened, []
+        for offset in sorted(each for each in {*self.in_flight, *self._suspects} if each < committed):
             if offset not in reopened:
+                if offset < start and offset in self.in_flight:
+                    deleted.append((offset, self.in_flight[offset]))
                 self._release(offset)
                 self._clear(offset, offset + 1)
+        return deleted
 
     def hold_back_retries(self, now_s: float, for_s: float, most: int) -> list[tuple[int, int, int, float]]:
         """If crowded, choose the latest retries to get timers, and keep them waiting for at least `for_s`.
@@ -322,8 +342,9 @@ class QueuePartition:
                 expired.add((offset, offset + 1))
         return list(expired.runs)
 
-    def settled(self, settle: entry_pb2.Settle, now_s: float) -> None:
-        """Apply committed job outcomes: forget acknowledged jobs, and schedule retries of failed ones."""
+    def settled(self, settle: entry_pb2.Settle, now_s: float) -> list[tuple[int, InFlight]]:
+        """Forget acknowledged jobs, and schedule retries. Return the failed jobs that were in flight."""
+        ended = []
         for first, end in runs_of(settle.first, settle.runs):
             for offset in _among(first, end, self.in_flight):
                 self._release(offset)
@@ -333,10 +354,12 @@ class QueuePartition:
             if failure is None or failure.attempts != each.attempts:
                 continue  # it came late
             if held is None or held.attempt <= each.attempts:
+                ended += [] if held is None else [(each.offset, held)]
                 self._release(each.offset)
-                self._wait(each.offset, now_s + each.delay_ms / 1000)
+                self._wait(each.offset, now_s + failure.delay_ms / 1000)  # of two reports, the first counts
                 if each.offset >= self.next_offset:
                     heapq.heappush(self._apart, each.offset)
+        return ended
 
     def credit_waits(self, since_ms: Callable[[int], int], now_s: float) -> None:
         """After a failover, shorten each failed job's retry delay by the time that it has already waited.
