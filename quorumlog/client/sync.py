@@ -962,6 +962,14 @@ class Job(Surface, Generic[K, V]):
         return self._job.id
 
     @property
+    def delivery(self) -> int:
+        """A fencing token: each delivery of a job has a higher number, also after a failover or a restore.
+
+        Store it with the job's effects, and refuse writes with a lower one. The numbers are not consecutive.
+        """
+        return self._job.delivery
+
+    @property
     def topic(self) -> str:
         """The topic that the job was sent to."""
         return self._job.topic
@@ -986,6 +994,15 @@ class Job(Surface, Generic[K, V]):
         """Whether the job has been acknowledged, rejected or terminated."""
         return self._job.is_settled
 
+    @property
+    def is_lost(self) -> bool:
+        """Whether this worker should stop, because the job was cancelled, deleted or given to another one.
+
+        That follows a timeout, a lost session or a seek too. Once this was true, run() no longer acknowledges
+        the job when its handler returns.
+        """
+        return self._job.is_lost
+
     def ack(self) -> bool:
         """Acknowledge the job and wait for the commit, after which it is not redelivered.
 
@@ -1004,6 +1021,7 @@ class Job(Surface, Generic[K, V]):
 
         The default delay grows with each attempt, from 1 second to 10 minutes. After the last attempt, the
         job moves to the dead-letter topic, or without one keeps being retried. For the result, see ack().
+        It is also False if the job may run before `delay`, because it had timed out or has another worker.
         """
         return self._thread.run(self._job.nack(delay, reason), _write(self._job))
 
@@ -1012,7 +1030,7 @@ class Job(Surface, Generic[K, V]):
         return self._thread.run(self._job.term(reason), _write(self._job))
 
     def extend(self) -> None:
-        """Restart the job's handler timeout, which is 10 minutes unless the queue's settings change it."""
+        """Restart the job's handler timeout, 10 minutes by default. Raises JobLost if `is_lost` is true."""
         self._thread.run(self._job.extend(), _write(self._job))
 
 
@@ -1082,9 +1100,9 @@ class Queue(Surface, Generic[K, V]):
         """Call `handler(job)` for each job, `concurrency` at a time, until close() or the idle timeout.
 
         Unless the handler settles the job itself, returning acknowledges it and raising rejects it.
-        Coroutines run on the event loop, and plain functions in threads. At the handler timeout, a coroutine
-        is cancelled, but a thread is left running. If a handler calls sys.exit(), its job fails, the queue is
-        closed, and this call raises the SystemExit.
+        Coroutines run on the event loop, and plain functions in threads. A coroutine is cancelled if its job
+        times out or is lost. A thread is left running, and can check `job.is_lost`. If a handler calls
+        sys.exit(), its job fails, the queue is closed, and this call raises the SystemExit.
 
         After Ctrl-C, a cancellation or an error, it takes no more jobs, and waits for the running handlers to
         settle theirs. A second Ctrl-C or cancellation ends it at once. Cancelled under asyncio, it gives
@@ -1792,8 +1810,8 @@ class Client(Surface):
 
         `concurrency`: the number of jobs that this worker processes at once.
         `max_attempts`, `dead_letters`: a job that has failed this often (5 by default) moves to this
-        dead-letter topic. Without the topic, it is retried indefinitely. If the group already has another
-        value, that value is kept and a warning is logged; change it with configure_group().
+        dead-letter topic. Without the topic, it is retried indefinitely, and `max_attempts` is refused. If
+        the group already has another value, that one is kept with a warning; see configure_group().
         `idle_ms`: stop when no job has arrived for this long and the leader has none. None never stops.
         `on_gap`: called in one worker when retention or a trim has deleted jobs that were not completed. The
         worker logs a warning with or without it.
@@ -2250,6 +2268,7 @@ class Client(Surface):
         The other settings apply to queues. 0 selects the default, or no limit.
 
         `max_attempts`, `dead_letters`: a job that has failed this often moves to this topic; "" means none.
+        Without that topic, jobs are retried indefinitely, and `max_attempts` must be 0.
         `handler_timeout_ms`: the time limit for one attempt at a job, 10 minutes by default.
         `max_in_flight`, `max_per_second`: limit the unacknowledged jobs and the delivery rate of all workers.
         `max_age_ms`: jobs older than this are skipped.

@@ -28,6 +28,7 @@ async def group_named(
     found = groups.named(name)
     if found is not None:
         return found
+    require_dead_letters(wanted.settings)
     identity = caller.identity
     wanted.creator = identity.name if identity is not None else ""
     if wanted.creator and any(quota.max_groups for quota in raft_group.machine.quotas):
@@ -43,6 +44,13 @@ async def group_named(
     if found is None:
         raise Refusal(Reason.UNKNOWN_GROUP, f"group {name} was deleted right after its creation")
     return found
+
+
+def require_dead_letters(settings: entry_pb2.GroupSettings) -> None:
+    """Raise Refusal for a limit on attempts that could be kept only by dropping jobs."""
+    if settings.max_attempts and not settings.dead_letters:
+        problem = "max_attempts: needs dead_letters, the topic for jobs that have failed this often"
+        raise Refusal(Reason.BAD_REQUEST, f"{problem}; with neither, jobs are retried indefinitely")
 
 
 def require_quota(raft_group: RaftGroup, name: str, kind: str, count: int, what: str) -> None:

@@ -27,7 +27,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import WAIT_S
 from quorumlog.node.requests.call import Call, Caller, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.authorization import hiding_names, require_queue_topics, sees_topic
-from quorumlog.node.service.group.requests import group_named, offsets_of, settings_of
+from quorumlog.node.service.group.requests import group_named, offsets_of, require_dead_letters, settings_of
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import MAX_ATTEMPTS, SOUGHT
@@ -105,6 +105,9 @@ class GroupService:
                     call.caller.require("*")
             if not request.HasField("dead_letters"):
                 settings.dead_letters = group.settings.dead_letters
+            old = group.settings  # a queue that already has a limit alone can still be paused or changed
+            if (settings.max_attempts, settings.dead_letters) != (old.max_attempts, old.dead_letters):
+                require_dead_letters(settings)
             configuration = entry_pb2.ConfigureGroup(group_id=group.group_id, settings=settings)
             return entry_pb2.Operation(configure_group=configuration)
 

@@ -125,6 +125,7 @@ class AsyncGroupAdmin(Surface):
         The other settings apply to queues. 0 selects the default, or no limit.
 
         `max_attempts`, `dead_letters`: a job that has failed this often moves to this topic; "" means none.
+        Without that topic, jobs are retried indefinitely, and `max_attempts` must be 0.
         `handler_timeout_ms`: the time limit for one attempt at a job, 10 minutes by default.
         `max_in_flight`, `max_per_second`: limit the unacknowledged jobs and the delivery rate of all workers.
         `max_age_ms`: jobs older than this are skipped.

@@ -23,7 +23,7 @@ The other errors derive directly from QuorumlogError:
 
     writing          GuardFailed, AlreadyDone, DeliveryFailed, EncodingFailed, BufferTimeout
     reading          NoRecord, DeletesMissed, DataDamaged, DeserializationFailed
-    groups           GroupFenced, GroupNotEmpty, UnknownMember
+    groups           GroupFenced, GroupNotEmpty, JobLost, UnknownMember
     access           PermissionDenied, Unauthenticated
     administration   MembershipRefused, TransferFailed
     environment      LogFailed, MissingExtra
@@ -442,6 +442,12 @@ class GroupFenced(QuorumlogError):
 
     code = "FENCED_MEMBER"
     default_hint = "find the cause with `quorumlog group explain`"
+
+
+class JobLost(QuorumlogError):
+    """The queue job was cancelled, deleted or taken from this worker, which should stop working on it."""
+
+    code = "JOB_LOST"
 
 
 class UnknownGroup(InvalidRequest):

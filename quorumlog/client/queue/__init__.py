@@ -8,6 +8,8 @@ options.py    QueueOptions, and how they are applied to an existing group
 view.py       QueueView: inspects jobs without consuming them
 
 jobs.py       QueueJobs: holds and prefetches the jobs that the leader has assigned
+held.py       HeldJob: the state of one of them
+window.py     Window: how many jobs to ask for
 outcomes.py   Outcomes: reports job outcomes to the leader, in batches
 reading.py    JobReader: fetches the records of a range from any replica
 """

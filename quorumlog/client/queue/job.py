@@ -10,8 +10,9 @@ from quorumlog.client.base import errors
 from quorumlog.client.base.arguments import duration_ms, text, whole_number
 from quorumlog.client.base.records import K, Record, V
 from quorumlog.client.base.surface import Surface
+from quorumlog.client.queue.held import HeldJob
 from quorumlog.client.queue.outcomes import Failed, JobPlace
-from quorumlog.proto.delays import MAX_DELAY_MS
+from quorumlog.proto.delays import LEVEL_7_RETRY_MS, MAX_DELAY_MS
 
 if TYPE_CHECKING:
     import datetime as dt
@@ -66,17 +67,20 @@ class AsyncJob(Surface, Generic[K, V]):
     def __init__(
         self,
         record: Record[K, V],
-        attempt: int,
+        held: HeldJob,
         place: JobPlace,
         jobs: Jobs,
     ) -> None:
         self.record = record
-        self.attempt = attempt  #: The number of this delivery attempt, from 1.
+        self.attempt = held.attempt  #: The number of this delivery attempt, from 1.
+        self._held = held
         self._place = place
         self._jobs = jobs
         self._kind = type(self).__name__  # of the object that the user has; log lines show it
         self._is_settled = False
-        self._since_s = 0.0  # when the user got it, or extended it
+        self._since_s = 0.0  # when it became ready; then when the user got it, or extended it
+        self._is_loss_known = False  # the user was told, so a handler that returns may not have finished it
+        self._is_committing = False  # a transaction may have completed it, which the leader reports as a loss
         self._memory_bytes = 0  # of its record as it was fetched
 
     def __repr__(self) -> str:
@@ -88,6 +92,14 @@ class AsyncJob(Surface, Generic[K, V]):
     def id(self) -> str:
         """A unique id that is the same in every attempt, for use as an idempotency key or a file name."""
         return f"{self._place.topic_id}-{self._place.partition}-{self.record.offset}"
+
+    @property
+    def delivery(self) -> int:
+        """A fencing token: each delivery of a job has a higher number, also after a failover or a restore.
+
+        Store it with the job's effects, and refuse writes with a lower one. The numbers are not consecutive.
+        """
+        return self._held.delivery
 
     @property
     def topic(self) -> str:
@@ -114,6 +126,16 @@ class AsyncJob(Surface, Generic[K, V]):
         """Whether the job has been acknowledged, rejected or terminated."""
         return self._is_settled
 
+    @property
+    def is_lost(self) -> bool:
+        """Whether this worker should stop, because the job was cancelled, deleted or given to another one.
+
+        That follows a timeout, a lost session or a seek too. Once this was true, run() no longer acknowledges
+        the job when its handler returns.
+        """
+        self._is_loss_known = bool(self._held.lost)
+        return self._is_loss_known
+
     async def ack(self) -> bool:
         """Acknowledge the job and wait for the commit, after which it is not redelivered.
 
@@ -134,10 +156,13 @@ class AsyncJob(Surface, Generic[K, V]):
 
         The default delay grows with each attempt, from 1 second to 10 minutes. After the last attempt, the
         job moves to the dead-letter topic, or without one keeps being retried. For the result, see ack().
+        It is also False if the job may run before `delay`, because it had timed out or has another worker.
         """
         delay_ms = None if delay is None else duration_ms("delay", delay)
         if delay_ms is not None:
             whole_number("delay", delay_ms, 0, MAX_DELAY_MS)
+            if delay_ms > LEVEL_7_RETRY_MS:
+                await self._connection.delays.require_timers("a retry after more than 49 days")
         return await self._settle(Failed(self.attempt, delay_ms, text("reason", reason)[:200]))
 
     async def term(self, reason: str = "") -> bool:
@@ -145,8 +170,10 @@ class AsyncJob(Surface, Generic[K, V]):
         return await self._settle(Failed(self.attempt, None, text("reason", reason)[:200], final=True))
 
     async def extend(self) -> None:
-        """Restart the job's handler timeout, which is 10 minutes unless the queue's settings change it."""
+        """Restart the job's handler timeout, 10 minutes by default. Raises JobLost if `is_lost` is true."""
         self._check()
+        if self.is_lost:
+            raise errors.JobLost(f"{self!r} is no longer this worker's: {self._held.lost}")
         self._since_s = time.monotonic()
         await self._jobs.extend([self])
 

@@ -8,7 +8,6 @@ import time
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import nullcontext, suppress
-from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias
 
 from quorumlog.client.base import errors
@@ -20,84 +19,59 @@ from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.cursor import OnGap
 from quorumlog.client.consumer.deserializers import Deserialized, Deserializers
 from quorumlog.client.consumer.group.stream import MemberStream
+from quorumlog.client.queue.held import HeldJob
 from quorumlog.client.queue.job import AsyncJob, CallSoon
 from quorumlog.client.queue.outcomes import Failed, JobPlace, Outcomes
 from quorumlog.client.queue.reading import JobReader, as_sent, is_expired
+from quorumlog.client.queue.window import Window
 from quorumlog.proto import service_pb2
 
 log = logging.getLogger("quorumlog.client")
 
 pb = service_pb2
 
-WINDOW_MAX: Final = 1_000
 _READY_BYTES: Final = 16 << 20  # of prefetched jobs; one batch may exceed it
 _HEADER_BYTES: Final = 150  # of memory for a header, without its text
 _FETCHES_MAX: Final = 4  # in flight: each may bring a batch of the largest size
-_STALE_S: Final = 1.0  # a job that is prefetched for this long could have gone to another worker
-_KEEP_S: Final = 5.0  # after this long it is returned to the leader
+_KEEP_S: Final = 0.2  # prefetched jobs return to the leader if the application takes none for this long
+_STALE_S: Final = 1.0  # or if one has waited this long for its turn
+_LOOK_S: Final = 0.1  # between two checks for that
 
 _AnyJob: TypeAlias = AsyncJob[Any, Any]
 _Key: TypeAlias = tuple[JobPlace, int]  # and the offset
 
 
-@dataclass(slots=True, eq=False)
-class _Held:
-    """A job that is assigned to this consumer."""
-
-    topic: str
-    attempt: int
-    came_s: float
-    since_s: float  # when its handler timeout started
-    is_suspect: bool  # its previous consumer died, possibly because of it
-    is_settled: bool = False  # which may not be committed yet
-    _claims: list[object] = field(default_factory=list)  # the first one wins, and append() is atomic
-
-    @property
-    def is_taken(self) -> bool:
-        """Whether the user has the job."""
-        return bool(self._claims)
-
-    def claim(self) -> bool:
-        """Take the job, to deliver or drop it. Return False if it is taken already. Thread-safe."""
-        self._claims.append(claim := object())
-        return claim in self._claims[:1]
-
-    def release(self) -> None:
-        """Undo claim()."""
-        self._claims.clear()
-
-
 class QueueJobs:
     """Holds and prefetches the jobs that the leader has assigned to one queue worker.
 
-    The prefetch window (the number of jobs requested) grows while the application waits for jobs, and shrinks
-    when jobs wait for the application. Job contents are fetched only while there is buffer space.
+    Window decides how many it asks for. Jobs that wait for a busy application go back to the leader, since
+    another worker may be idle. Job contents are fetched only while there is buffer space.
 
     The `*_from_thread` methods run in application threads, so a job may be delivered or dropped only after
-    `_Held.claim()`. Those methods change no counter, but queue the change for the event loop.
+    `HeldJob.claim()`. Those methods change no counter, but queue the change for the event loop.
     """
 
     def __init__(
         self,
         connection: Connection,
-        least: int,
+        concurrency: int,
         deserializers: Deserializers[Any, Any],
         wake: Callable[[], None],
         on_gap: OnGap,
         stream: MemberStream,
     ) -> None:
-        """Prepare to prefetch at least `least` jobs. `wake` is called when a job may be ready to process."""
+        """Prepare for `concurrency` jobs at a time. `wake` is called when a job may be ready to process."""
         self.connection = connection
         self.outcomes = Outcomes(stream.send, connection.options.request_timeout_ms / 1000)
         self._reader = JobReader(connection)
         self._tracing = connection.tracing
         self._deserializers = deserializers
         self._deserializing = asyncio.Lock()  # one worker thread at a time
-        self._least = self._window = least
+        self._window = Window(concurrency)
         self._wake = wake
         self._on_gap = on_gap
         self._stream = stream
-        self._held: dict[_Key, _Held] = {}
+        self._held: dict[_Key, HeldJob] = {}
         self._ready: deque[_AnyJob] = deque()
         self._ready_bytes = 0
         # The sizes of jobs that have left `_ready`. The loop has yet to subtract them.
@@ -107,8 +81,10 @@ class QueueJobs:
         self._has_space = asyncio.Event()  # set when the user has freed space in `_ready`
         self._fetches = asyncio.Semaphore(_FETCHES_MAX)
         self.timeout_s = float("inf")  # see Jobs
-        self._settled = 0  # since the window was changed
-        self._asked = least  # the window that the leader knows
+        self._taken_s = 0.0  # when the user last took a job
+        self._is_watching = False  # _watch() is running
+        self._unsent: set[_Key] = set()  # extensions that the leader does not know of
+        self._asked = concurrency  # the window that the leader knows
         self._clock_offset_ms = 0.0  # the cluster's time less the monotonic clock
 
     def __bool__(self) -> bool:
@@ -124,8 +100,8 @@ class QueueJobs:
         """Tell the leader how many jobs this worker wants, and extend the timeouts of prefetched jobs."""
         with suppress(QuorumlogError):  # the next stream begins with it
             if not self.is_prepared:
-                self._asked = self._window
-                await self._stream.send(pb.MemberMessage(want=pb.MemberWant(records=self._window)))
+                self._asked = self._window.size
+                await self._stream.send(pb.MemberMessage(want=pb.MemberWant(records=self._asked)))
             held = None if (job := self._first_ready()) is None else self._held_of(job)
             if held is not None and time.monotonic() - held.since_s > min(_STALE_S, self.timeout_s / 10):
                 await self._extend(self._not_taken)
@@ -133,27 +109,25 @@ class QueueJobs:
     @property
     def is_prepared(self) -> bool:
         """Whether the leader has been told how many jobs this worker currently wants to prefetch."""
-        return self._asked == self._window
+        return self._asked == self._window.size
 
     def take(self) -> _AnyJob | None:
         """Return the next job, or None."""
         self._collect()
-        if self._window < self._least:
-            self._set_window(self._least)
+        if self._window.size < self._window.least:
+            self._window.resize(self._window.least)
         while (job := self._first_ready()) is not None:
             self._remove_ready(job)
             self._free_space()
             held = self._held_of(job)
-            if held is None or held.attempt != job.attempt or not held.claim():
+            if held is None or not held.claim():
                 continue  # it was revoked, redelivered or taken by a thread meanwhile
             if is_expired(job.record, held.topic, self._cluster_time_ms()):
                 self._give_up(job._place, job.record.offset, Failed(job.attempt, None, "", expired=True))
             else:
-                job._since_s = time.monotonic()
-                self._narrow(job._since_s - held.came_s)
+                job._since_s = held.taken_s = self._taken_s = time.monotonic()
                 return job
-        if self._settled >= self._window:  # the user works faster than records come
-            self._set_window(min(2 * self._window, WINDOW_MAX))
+        self._window.starved(self._held.values())
         return None
 
     def take_from_thread(self) -> _AnyJob | None:
@@ -164,14 +138,14 @@ class QueueJobs:
         if (
             held is None
             or held.is_suspect
-            or not self._least <= self._window == self._asked
+            or not self._window.least <= self._window.size == self._asked
             or now_s - held.came_s > min(_STALE_S, self.timeout_s / 10)
             or is_expired(job.record, held.topic, self._cluster_time_ms())
         ):
             return None
-        if self._ready_bytes >= _READY_BYTES or held.attempt != job.attempt or not held.claim():
+        if self._ready_bytes >= _READY_BYTES or not held.claim():
             return None
-        job._since_s = now_s
+        job._since_s = held.taken_s = self._taken_s = now_s
         self._remove_ready(job)
         return job
 
@@ -218,6 +192,8 @@ class QueueJobs:
     async def settle(self, job: _AnyJob, failed: Failed | None) -> bool:
         """Send a job's outcome to the leader, and wait for the commit. Raises OutcomeUnknown."""
         self._take_from_user(job)
+        if failed is not None and not failed.final and self._is_redelivered(job):
+            return False  # the outcome is for the newer run to say
         try:
             with (
                 nullcontext()
@@ -226,9 +202,8 @@ class QueueJobs:
             ):
                 return await self.outcomes.report(job._place, job.record.offset, failed)
         finally:
-            held = self._held_of(job)
-            if failed is None or (held is not None and held.attempt == job.attempt):
-                self.forget(job)  # else the next attempt is here already
+            if failed is None or self._held_of(job) is not None:  # else the next attempt may be here already
+                self.forget(job)
 
     def settle_later(self, job: _AnyJob) -> None:
         """Acknowledge a job without waiting."""
@@ -237,7 +212,7 @@ class QueueJobs:
 
     def settle_from_thread(self, job: _AnyJob, call_soon: CallSoon) -> None:
         """Queue a job's acknowledgement from any thread, and wake the event loop if necessary."""
-        self._mark_settled(job)
+        job._held.settle()
         self._acknowledged.append(job)
         if not self._is_collecting:
             self._is_collecting = True
@@ -246,39 +221,50 @@ class QueueJobs:
     def _collect(self) -> None:
         self._is_collecting = False  # first: whoever appends after the last turn below wakes the loop
         while self._acknowledged:
-            self._settled += 1
-            self._tell_done(self._acknowledged.popleft())
+            job = self._acknowledged.popleft()
+            self._window.settled(job._held.took_s)
+            self._tell_done(job)
 
     def _tell_done(self, job: _AnyJob) -> None:
-        key = job._place, job.record.offset  # the callback must not keep the job's contents in memory
-        self.outcomes.add(*key).add_done_callback(lambda _: self._held.pop(key, None))
+        key, held = (
+            (job._place, job.record.offset),
+            job._held,
+        )  # the callback must not keep the job's contents
+        self.outcomes.add(*key).add_done_callback(lambda _: self._forget(key, held))
 
     def time_out(self, job: _AnyJob) -> None:
-        held = self._held_of(job)
-        if held is not None and held.attempt == job.attempt:  # else the leader was faster
-            reason = f"the handler timed out after {self.timeout_s:g} s"
+        if self._held_of(job) is not None:  # else the leader was faster
+            job._held.lose(reason := f"the handler timed out after {self.timeout_s:g} s")
             self._give_up(job._place, job.record.offset, Failed(job.attempt, None, reason))
 
     async def drain(self) -> None:
         """Stop prefetching, and give the jobs that the application has not taken back to the leader."""
-        self._least = self._window = 0
+        self._window.close()
         await self.prepare()
         await self._return(self._not_taken)
 
     def forget(self, job: _AnyJob) -> None:
         """Drop a job whose outcome is already committed."""
-        self._held.pop((job._place, job.record.offset), None)
+        self._forget((job._place, job.record.offset), job._held)
+
+    def _forget(self, key: _Key, held: HeldJob) -> None:
+        """Drop a delivery of a completed job, or a later one that has not begun."""
+        found = self._held.get(key)
+        if found is held or (found is not None and found.claim()):
+            del self._held[key]
 
     async def extend(self, jobs: Iterable[_AnyJob]) -> None:
-        """Restart the handler timeout of these jobs. If disconnected, reconnecting restarts it instead."""
+        """Restart the handler timeout of these jobs. If disconnected, the leader learns of it later."""
         await self._extend([(job._place, job.record.offset) for job in jobs])
 
     async def _extend(self, keys: Sequence[_Key]) -> None:
         for key in keys:
             if key in self._held:
                 self._held[key].since_s = time.monotonic()
-        with suppress(errors.Unavailable):
+        try:
             await self._stream.send(pb.MemberMessage(extend=self._ranges(keys)))
+        except errors.Unavailable:  # the join of the next stream may be on its way already
+            self._unsent.update(keys)
 
     @property
     def with_user(self) -> list[_Key]:
@@ -297,9 +283,14 @@ class QueueJobs:
     # For the membership.
 
     def fill_join(self, join: service_pb2.MemberJoin) -> None:
-        join.want = self._asked = self._window
-        join.announces = True
-        join.jobs.extend(self._ranges(self._held).ranges)
+        join.want = self._asked = self._window.size
+        join.concurrency, join.announces = self._window.least, True
+        now_s, ranges = time.monotonic(), self._ranges(self._held).ranges
+        for each, held in zip(ranges, self._held.values(), strict=True):
+            each.held_ms = int((now_s - held.came_s) * 1000)
+            each.timed_ms = 0 if held.is_settled else int((now_s - held.since_s) * 1000)
+        join.jobs.extend(ranges)
+        self._unsent.clear()
 
     async def on_message(
         self, message: service_pb2.GroupMessage, begin: Callable[[Coroutine[Any, Any, None]], object]
@@ -307,20 +298,27 @@ class QueueJobs:
         kind = message.WhichOneof("message")
         if kind == "jobs":
             self.timeout_s = message.jobs.timeout_ms / 1000
-            now_s = time.monotonic()
+            now_s, delivery = time.monotonic(), message.jobs.delivery
             self._clock_offset_ms = message.jobs.time_ms - now_s * 1000
             for given in message.jobs.ranges:
                 place = JobPlace(given.topic_id, given.partition, given.granted_at)
                 for offset in range(given.first, given.first + given.count):
-                    self._held[place, offset] = _Held(given.topic, given.attempt, now_s, now_s, given.suspect)
-                if self._least:
+                    if (older := self._held.get(key := (place, offset))) is not None:
+                        older.lose("it was redelivered")
+                    self._held[key] = HeldJob(
+                        given.topic, given.attempt, delivery, now_s, now_s, given.suspect
+                    )
+                if self._window.least:
                     begin(self._fetch(place, given, message.jobs.token))
                 else:  # they were in flight when prefetching stopped
                     begin(self._return([(place, given.first + each) for each in range(given.count)]))
+            if not self._is_watching:
+                self._is_watching = True
+                begin(self._watch())
             for answer in message.jobs.settled:
                 self.outcomes.answered(answer)
         elif kind == "lost_jobs":
-            self._lose(message.lost_jobs.ranges)
+            self._lose(message.lost_jobs)
         elif kind == "deleted_jobs":  # it is awaited, so that the jobs after the gap wait for the callback
             for gap in message.deleted_jobs.ranges:
                 partition = TopicPartition(gap.topic, gap.partition)
@@ -330,14 +328,11 @@ class QueueJobs:
             self.outcomes.answered(message.settled)
 
     async def heartbeat(self) -> None:
-        """Give prefetched jobs back to the leader if they have waited too long, so others can take them."""
+        """Send the acknowledgements and extensions that are left over."""
         self._collect()  # if an interrupted thread did not wake the loop
-        late_s = time.monotonic() - min(_KEEP_S, self.timeout_s / 3)
-        late = [key for key in self._not_taken if self._held[key].came_s < late_s]
-        if late and self._ready:  # else the user waits for them
-            self._set_window(min(self._window, len(self.with_user)))  # until the user comes for the next one
-            await self.prepare()
-            await self._return(late)
+        if self._unsent and self._stream.is_open:
+            keys, self._unsent = sorted(self._unsent), set()
+            await self._extend(keys)
 
     def disconnected(self) -> None:
         self.outcomes.disconnected()
@@ -354,10 +349,14 @@ class QueueJobs:
         self._free_space()
 
     async def lose(self) -> None:
+        for held in self._held.values():
+            held.lose("its worker's session has ended")
         self._held.clear()
         self.stop()
 
     def end(self) -> None:
+        for held in self._held.values():
+            held.lose("its worker has left the queue")
         self.outcomes.end()
 
     # Internal.
@@ -369,18 +368,44 @@ class QueueJobs:
     def _cluster_time_ms(self) -> int:
         return int(self._clock_offset_ms + time.monotonic() * 1000)
 
-    def _held_of(self, job: _AnyJob) -> _Held | None:
-        return self._held.get((job._place, job.record.offset))
+    def _held_of(self, job: _AnyJob) -> HeldJob | None:
+        """Return the state of a job's delivery, or None if it was revoked or replaced by another."""
+        return job._held if self._held.get((job._place, job.record.offset)) is job._held else None
+
+    def _is_redelivered(self, job: _AnyJob) -> bool:
+        held = self._held.get((job._place, job.record.offset), job._held)
+        return held is not job._held and held.is_taken
 
     def _take_from_user(self, job: _AnyJob) -> None:
         """Record that the application has acknowledged or rejected a job."""
-        self._settled += 1
-        self._mark_settled(job)
+        job._held.settle()
+        self._window.settled(job._held.took_s)
 
-    def _mark_settled(self, job: _AnyJob) -> None:
-        held = self._held_of(job)
-        if held is not None and held.attempt == job.attempt:
-            held.is_settled = True
+    async def _watch(self) -> None:
+        """While there are prefetched jobs, give them back as soon as they wait for a busy application."""
+        try:
+            while self.has_more:
+                await asyncio.sleep(_LOOK_S)
+                if self._is_busy():
+                    # take() raises it again, when the user comes for the next job.
+                    self._window.resize(min(self._window.size, len(self.with_user)))
+                    await self.prepare()
+                    await self._return(self._not_taken)
+        finally:
+            self._is_watching = False
+
+    def _is_busy(self) -> bool:
+        if (job := self._first_ready()) is None:
+            return False
+        now_s = time.monotonic()
+        is_stalled = now_s - max(job._since_s, self._taken_s) >= _KEEP_S
+        return is_stalled or now_s - job._since_s > min(_STALE_S, self.timeout_s / 3)
+
+    def _drop_revoked(self) -> None:
+        """Remove the first jobs from the buffer, as far as they are no longer this worker's."""
+        while (job := self._first_ready()) is not None and self._held_of(job) is None:
+            self._remove_ready(job)
+        self._free_space()
 
     async def _fetch(self, place: JobPlace, given: service_pb2.JobRange, token: bytes) -> None:
         """Fetch the records of an offset range assigned to this worker, and queue them as jobs."""
@@ -395,7 +420,7 @@ class QueueJobs:
                     async with self._fetches:
                         offset = await self._read_or_fetch(place, given, offset, token)
         except errors.MissingExtra:  # other workers may have the codec; the next call raises this
-            self._least = self._window = 0
+            self._window.close()
             await self.prepare()
             await self._return([(place, each) for each in range(offset, end)])
             raise
@@ -443,7 +468,7 @@ class QueueJobs:
         for record, result in zip(records, await self._deserialized(records), strict=True):
             held = self._held.get((place, record.offset))
             if held is not None and held.attempt == given.attempt:  # else it was revoked or redelivered
-                self._add(place, given.attempt, record, result)
+                self._add(place, held, record, result)
         self._wake()
         return following
 
@@ -466,14 +491,15 @@ class QueueJobs:
             self._held.pop((place, offset), None)
             self._wake()
 
-    def _add(self, place: JobPlace, attempt: int, record: Record, result: Deserialized) -> None:
+    def _add(self, place: JobPlace, held: HeldJob, record: Record, result: Deserialized) -> None:
         if isinstance(result, errors.DeserializationFailed):
             log.warning(
                 "the job at %s/%d offset %d failed: %s", record.topic, record.partition, record.offset, result
             )
-            self._give_up(place, record.offset, Failed(attempt, None, str(result)[:200]))
+            self._give_up(place, record.offset, Failed(held.attempt, None, str(result)[:200]))
             return
-        job = AsyncJob(as_sent(result), attempt, place, self)
+        job = AsyncJob(as_sent(result), held, place, self)
+        job._since_s = time.monotonic()
         job._memory_bytes = _memory_bytes(record)
         self._ready.append(job)
         self._ready_bytes += job._memory_bytes
@@ -486,20 +512,25 @@ class QueueJobs:
     async def _return(self, keys: Sequence[_Key]) -> None:
         """Give prefetched jobs back to the leader, so that other workers can take them."""
         returned = [key for key in keys if (held := self._held.get(key)) is not None and held.claim()]
+        if not returned:
+            return
         ranges = self._ranges(returned)
         for key in returned:
             del self._held[key]
+        self._drop_revoked()
         with suppress(QuorumlogError):  # the next stream says that it does not have them
             await self._stream.send(pb.MemberMessage(give_back=ranges))
 
-    def _lose(self, ranges: Iterable[service_pb2.JobRange]) -> None:
-        """Drop jobs that the leader has reassigned, except those in progress, which may still complete."""
-        for each in ranges:
+    def _lose(self, lost: service_pb2.JobRanges) -> None:
+        """Drop jobs that the leader has taken away. Those that the user has can still be acknowledged."""
+        for each in lost.ranges:
             place = JobPlace(each.topic_id, each.partition, each.granted_at)
             for offset in range(each.first, each.first + each.count):
-                held = self._held.get((place, offset))
-                if held is not None and held.claim():
-                    del self._held[place, offset]
+                if (held := self._held.pop((place, offset), None)) is not None:
+                    held.claim()
+                    held.lose(lost.reason or "it was reassigned")
+        self._drop_revoked()
+        self._wake()  # the window may have been full of them
 
     def _ranges(self, keys: Iterable[_Key]) -> service_pb2.JobRanges:
         return pb.JobRanges(
@@ -509,14 +540,6 @@ class QueueJobs:
                 if (held := self._held.get((place, offset))) is not None
             ]
         )
-
-    def _narrow(self, waited_s: float) -> None:
-        if waited_s > _STALE_S and self._window > self._least:
-            self._set_window(max(self._least, self._window // 2))
-
-    def _set_window(self, window: int) -> None:
-        self._settled = 0
-        self._window = window
 
 
 def _memory_bytes(record: Record) -> int:

@@ -20,7 +20,7 @@ from quorumlog.client.consumer.starts import Start, parse_start
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import MAX_ATTEMPTS
 
-_LOOK_MS: Final = 1_000  # between two checks for prefetched jobs that have waited too long
+_LOOK_MS: Final = 1_000  # between two checks for acknowledgements and extensions that were not sent
 CONCURRENCY_MAX: Final = 500  # half of the jobs that a consumer may have in flight
 
 log = logging.getLogger("quorumlog.client")

@@ -45,15 +45,23 @@ class Failed(NamedTuple):
     expired: bool = False
 
 
+class Answer(NamedTuple):
+    """The leader's response to a message with job results."""
+
+    refused: frozenset[JobPlace]  # their offsets were reset
+    ignored: frozenset[tuple[JobPlace, int]]  # rejections that came too late
+    withholds: bool  # a limit or a fault holds back jobs that were asked for
+
+
 @dataclass(slots=True, eq=False)
 class _Message:
-    """Job results to send to the leader. The future `answered` gives the partitions the leader refused."""
+    """Job results to send to the leader."""
 
     since_s: float
     done: dict[JobPlace, set[int]] = field(default_factory=dict)
     failed: dict[JobPlace, dict[int, Failed]] = field(default_factory=dict)
     begun: dict[JobPlace, set[int]] = field(default_factory=dict)
-    answered: asyncio.Future[frozenset[JobPlace]] = field(
+    answered: asyncio.Future[Answer] = field(
         default_factory=lambda: asyncio.get_running_loop().create_future()
     )
 
@@ -98,13 +106,12 @@ class Outcomes:
     async def report(self, place: JobPlace, offset: int, failed: Failed | None = None) -> bool:
         """Send a job's success or failure to the leader, and wait for the commit. Raises OutcomeUnknown.
 
-        Returns False if the queue's offsets were reset, in which case the job is redelivered.
+        Returns False if the queue's offsets were reset, or if a rejection came too late.
         """
-        return place not in await asyncio.shield(self.add(place, offset, failed))
+        answer = await asyncio.shield(self.add(place, offset, failed))
+        return place not in answer.refused and (failed is None or (place, offset) not in answer.ignored)
 
-    def add(
-        self, place: JobPlace, offset: int, failed: Failed | None = None
-    ) -> asyncio.Future[frozenset[JobPlace]]:
+    def add(self, place: JobPlace, offset: int, failed: Failed | None = None) -> asyncio.Future[Answer]:
         """Queue a job's acknowledgement, or its rejection if `failed` is set, for sending to the leader."""
         gathered = self._gather()
         if failed is None:
@@ -119,7 +126,7 @@ class Outcomes:
         gathered.begun.setdefault(place, set()).add(offset)
         await asyncio.shield(gathered.answered)
 
-    def ask_for_jobs(self) -> asyncio.Future[frozenset[JobPlace]]:
+    def ask_for_jobs(self) -> asyncio.Future[Answer]:
         """Request jobs. The returned future completes once the leader has sent those that are ready."""
         gathered = self._gather()
         gathered.hand_out = True
@@ -218,7 +225,12 @@ class Outcomes:
                 message.answered.set_exception(in_doubt(error) if message.is_ambiguous else error)
                 message.answered.exception()
                 return
-            message.answered.set_result(frozenset(places[position] for position in answer.refused))
+            refused = frozenset(places[position] for position in answer.refused)
+            ignored = frozenset(
+                (JobPlace(each.topic_id, each.partition, each.granted_at), each.first)
+                for each in answer.ignored
+            )
+            message.answered.set_result(Answer(refused, ignored, answer.withholds))
             return
 
 

@@ -67,14 +67,14 @@ class AsyncQueue(Surface, Generic[K, V]):
         )
         wake = self._changed.set
         on_gap = options.in_group.report_gap
-        jobs = partial(QueueJobs, connection, 2 * options.concurrency, deserializers, wake, on_gap)
+        jobs = partial(QueueJobs, connection, options.concurrency, deserializers, wake, on_gap)
         self._new_membership = partial(
             Membership[QueueJobs], connection, options.in_group, options.join, jobs, wake
         )
         self._membership: Membership[QueueJobs] | None = None
         self._sender = JobSender(connection, options, self._producer)
         self._tracing = connection.tracing
-        self._workers = Workers(self._next_job, self.close, options.concurrency, self._process)
+        self._workers = Workers(self._next_job, self._drain, self.close, options.concurrency, self._process)
         self._is_closed = False
         self._is_close_called = False
         self._is_in_block = False
@@ -175,7 +175,8 @@ class AsyncQueue(Surface, Generic[K, V]):
         either: list[asyncio.Future[Any]] = [answered, changed]
         try:
             await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
-            return answered.done() and answered.exception() is None and not (changed.done() or jobs.has_more)
+            is_empty = answered.done() and answered.exception() is None and not answered.result().withholds
+            return is_empty and not (changed.done() or jobs.has_more)
         finally:
             changed.cancel()
 
@@ -183,9 +184,9 @@ class AsyncQueue(Surface, Generic[K, V]):
         """Call `handler(job)` for each job, `concurrency` at a time, until close() or the idle timeout.
 
         Unless the handler settles the job itself, returning acknowledges it and raising rejects it.
-        Coroutines run on the event loop, and plain functions in threads. At the handler timeout, a coroutine
-        is cancelled, but a thread is left running. If a handler calls sys.exit(), its job fails, the queue is
-        closed, and this call raises the SystemExit.
+        Coroutines run on the event loop, and plain functions in threads. A coroutine is cancelled if its job
+        times out or is lost. A thread is left running, and can check `job.is_lost`. If a handler calls
+        sys.exit(), its job fails, the queue is closed, and this call raises the SystemExit.
 
         After Ctrl-C, a cancellation or an error, it takes no more jobs, and waits for the running handlers to
         settle theirs. A second Ctrl-C or cancellation ends it at once. Cancelled under asyncio, it gives
@@ -238,11 +239,15 @@ class AsyncQueue(Surface, Generic[K, V]):
         if not await self._workers.stop():
             return
         if self._is_in_block and self._membership is not None and self._membership.holdings.with_user:
-            await self._membership.holdings.drain()
+            await self._drain()
         else:
             await self._end()
 
     # Internal.
+
+    async def _drain(self) -> None:
+        if self._membership is not None:
+            await self._membership.holdings.drain()
 
     def _ends_iteration(self, error: QuorumlogError) -> bool:
         """Return whether close() caused this error, so that the loop over jobs should end normally."""

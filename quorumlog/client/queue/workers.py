@@ -1,7 +1,8 @@
 """The worker pool of a queue: several tasks, each of which handles one job at a time.
 
 When a handler times out, its attempt fails and a new task replaces its task. A coroutine handler is
-cancelled. A handler in a thread keeps running, and its job is still acknowledged if it eventually returns.
+cancelled, as it is when the worker loses its job in another way. A handler in a thread keeps running, and its
+job is still acknowledged if it eventually returns, unless it has learned of the loss.
 """
 
 from __future__ import annotations
@@ -60,12 +61,14 @@ class Workers:
     def __init__(
         self,
         next_job: Callable[[], Awaitable[_AnyJob | None]],
+        drain: Callable[[], Awaitable[None]],
         close: Callable[[], Awaitable[None]],
         count: int,
         process: Process | None = None,
     ) -> None:
         """Prepare `count` worker tasks, which get their jobs from `next_job` until it returns None."""
         self._next_job = next_job
+        self._drain = drain  # stops prefetching
         self._close = close
         self._count = count
         self._process = process
@@ -119,6 +122,8 @@ class Workers:
     async def stop(self) -> bool:
         """Stop taking jobs, and wait for running handlers. If a handler calls this, return False at once."""
         self._is_stopping = True
+        if self._runs:
+            await self._drain()
         if _works_for.get() is self:
             return False
         if self._runs:
@@ -130,13 +135,18 @@ class Workers:
         return spawn(self._work(handler, slot)), slot
 
     def _replace_overdue(self, handler: _Handler, slots: _Slots, replaced: _Slots) -> None:
-        """Fail timed-out jobs and replace their tasks. Raises QuorumlogError if too many handlers hang."""
+        """Replace the tasks of jobs that are timed out or lost. Raises QuorumlogError if too many hang."""
         for task, slot in list(slots.items()):
-            if slot.job is None or slot.job.is_settled or slot.job._left_s > 0:
+            if (job := slot.job) is None or job.is_settled:
                 continue
-            fate = "the handler's thread is left running" if slot.is_in_thread else "it was cancelled"
-            log.warning("%r failed: the handler timed out, and %s", slot.job, fate)
-            slot.job._time_out()
+            if job._left_s <= 0:
+                fate = "the handler's thread is left running" if slot.is_in_thread else "it was cancelled"
+                log.warning("%r failed: the handler timed out, and %s", job, fate)
+                job._time_out()
+            elif job._held.lost and not (slot.is_in_thread or job._is_committing):
+                log.warning("%r failed: %s; its handler was cancelled", job, job._held.lost)
+            else:
+                continue
             slot.is_last = slot.is_abandoned = True
             if not slot.is_in_thread:
                 task.cancel()
@@ -178,7 +188,8 @@ class Workers:
             if not isinstance(raised, Exception | asyncio.CancelledError):
                 self._exit = self._exit or raised
                 await self._close()
-        if not job.is_settled:
+        is_given_up = job._is_loss_known or (raised is not None and bool(job._held.lost))
+        if not job.is_settled and not is_given_up:
             try:
                 await (job.ack() if raised is None else job.nack(reason=repr(raised)))
             except QuorumlogError as error:  # the next jobs may fare better

@@ -253,6 +253,8 @@ class AsyncTransaction(Surface, Generic[K, V]):
 
     async def _apply(self) -> None:
         transactor = self._pool.take()
+        for job in self._jobs:
+            job._is_committing = True
         try:
             self._result = await commit(
                 self._connection,
@@ -268,6 +270,8 @@ class AsyncTransaction(Surface, Generic[K, V]):
             self._forgotten = error
             raise
         finally:
+            for job in self._jobs:
+                job._is_committing = False
             if transactor.pending is not None:
                 self._unresolved = transactor, transactor.pending
             else:

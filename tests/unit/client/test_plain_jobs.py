@@ -33,6 +33,7 @@ def crossings(monkeypatch):
     calls, wait = [], LoopThread._result_of
     monkeypatch.setattr(LoopThread, "_result_of", lambda *given: calls.append(1) or wait(*given))
     monkeypatch.setattr(jobs, "_STALE_S", 60.0)  # on a slow machine, too
+    monkeypatch.setattr(jobs, "_KEEP_S", 60.0)
     return calls
 
 
@@ -94,7 +95,7 @@ def test_a_closed_queue_gives_no_job_that_it_had_fetched(log):
 
 @pytest.mark.slow
 def test_threads_and_members_never_get_the_same_job(log, monkeypatch):
-    monkeypatch.setattr(jobs, "_KEEP_S", 0.0)  # every heartbeat gives back the jobs that are not taken
+    monkeypatch.setattr(jobs, "_KEEP_S", 0.0)  # every check gives back the jobs that are not taken
     seen, interval_s = [], sys.getswitchinterval()
 
     def work(queue):

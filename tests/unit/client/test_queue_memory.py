@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 import quorumlog
-from quorumlog.client.queue import jobs
 from quorumlog.embedded.log import AsyncEmbeddedLog
 from quorumlog.proto import batch_pb2, service_pb2
 from quorumlog.proto.batch import BatchColumns, ParsedBatch, encode_values
@@ -58,10 +57,7 @@ async def test_large_jobs_are_decompressed_only_while_there_is_buffer_space(log:
 
 
 @pytest.mark.long
-async def test_a_busy_worker_gives_back_jobs_that_it_has_not_fetched(
-    log: AsyncEmbeddedLog, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(jobs, "_KEEP_S", 0.05)
+async def test_a_busy_worker_gives_back_jobs_that_it_has_not_fetched(log: AsyncEmbeddedLog) -> None:
     await fill(log, bytes(1_000_000), 40, batch_pb2.CODEC_ZSTD)
     async with log.queue("jobs", group="mail", concurrency=20) as busy:
         await busy.next_job()

@@ -18,7 +18,7 @@ import pytest
 
 import quorumlog
 from quorumlog.client import AsyncJob, ClientClosed, GroupFenced, MissingExtra, OutcomeUnknown, WrongType
-from quorumlog.client.queue import jobs, options, reading
+from quorumlog.client.queue import reading
 from quorumlog.embedded.log import AsyncEmbeddedLog, EmbeddedLog
 from quorumlog.node.service.group.queue import manager
 from quorumlog.proto.dead_letters import REASON_HEADER
@@ -74,56 +74,7 @@ def _without_codec(*_: object) -> None:
     raise MissingExtra("install quorumlog[zstd]")
 
 
-# Slow jobs.
-
-
-@pytest.mark.long
-async def test_a_slow_job_holds_up_no_others(log: AsyncEmbeddedLog, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(options, "_LOOK_MS", 20)
-    monkeypatch.setattr(jobs, "_KEEP_S", 0.1)
-    async with log.queue("jobs", **GROUP) as queue:
-        slow = await anext(queue)
-        async with log.queue("jobs", idle_ms=int(1000 * UNIT_S), **GROUP) as other:
-            assert len([job async for job in other if await job.ack()]) == 9
-        assert await slow.ack()
-        async with log.producer() as producer:
-            await producer.send("jobs", b"after")
-        assert (await anext(queue)).value == b"after", "it gets jobs again"
-
-
-async def test_jobs_that_wait_too_long_come_again_once(
-    log: AsyncEmbeddedLog, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(options, "_LOOK_MS", 20)
-    monkeypatch.setattr(jobs, "_KEEP_S", 0.05)
-    async with log.queue("jobs", idle_ms=500, **GROUP) as queue:
-        holdings = queue._membership.holdings  # type: ignore[union-attr]
-        first = await anext(queue)
-        async with asyncio.timeout(20 * UNIT_S):
-            while len(holdings._held) > 1:  # noqa: ASYNC110 - the next one is given back
-                await asyncio.sleep(0.01)
-            monkeypatch.setattr(jobs, "_KEEP_S", 60.0)
-            await first.ack()
-            while len(holdings._ready) < 2:  # noqa: ASYNC110 - and comes again
-                await asyncio.sleep(0.01)
-        others = [await anext(queue), await anext(queue)]
-        assert [(job.value, job.attempt) for job in others] == [(b"1", 1), (b"2", 1)]
-
-
-@pytest.mark.slow
-async def test_a_late_failure_does_not_end_the_next_attempt(log: AsyncEmbeddedLog) -> None:
-    async with log.queue("jobs", **GROUP):
-        await log.configure_group("mail", handler_timeout_ms=100)
-    async with log.queue("jobs", **GROUP) as queue:
-        first = await anext(queue)
-        holdings = queue._membership.holdings  # type: ignore[union-attr]
-        key = first._place, first.record.offset
-        async with asyncio.timeout(20 * UNIT_S):
-            while key not in holdings._held or holdings._held[key].attempt == 1:  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
-        await log.configure_group("mail", handler_timeout_ms=600_000)
-        await first.nack()
-        assert key in holdings._held
+# Cancelled calls.
 
 
 async def test_a_cancelled_wait_loses_no_job(log: AsyncEmbeddedLog) -> None:

@@ -114,20 +114,20 @@ def queue_of_one(log: AsyncEmbeddedLog) -> AsyncQueue[bytes, bytes]:
 
 @pytest.mark.slow
 async def test_without_dead_letters_a_job_is_tried_on(log: AsyncEmbeddedLog) -> None:
-    async with log.queue("jobs", max_attempts=2, **IDLE) as queue:
+    async with log.queue("jobs", **IDLE) as queue:
         tried = 0
         async for job in queue:
             if job.value != b"7":
                 await job.ack()
                 continue
             tried += 1
-            if tried == 4:
+            if tried == 6:
                 (partition,) = [each for each in (await log.describe_group("mail")).partitions if each.failed]
                 assert (partition.failed, partition.stuck) == (1, 1)
                 await job.term("no such customer")
             else:
                 await job.nack(reason="later")
-    assert tried == 4
+    assert tried == 6
     group = await log.describe_group("mail")
     assert group.lag == 0
     assert "no such customer" in next(event for event in group.events if event.kind == "ended").reason
@@ -271,7 +271,7 @@ async def test_limits(log: AsyncEmbeddedLog) -> None:
         held = [job async for job in queue]
         assert len(held) == 3
         (found, *_) = await log.peek_group("mail", "in_flight")
-        assert found.consumer.startswith("embedded@")
+        assert found.consumer.startswith("embedded-")
     await log.configure_group("mail", max_in_flight=0, max_age_ms=1)
     async with asyncio.timeout(10 * UNIT_S):
         while (described := (await log.describe_group("mail")).queue) is None or described.expired < 39:  # noqa: ASYNC110

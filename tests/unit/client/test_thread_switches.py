@@ -154,6 +154,7 @@ def test_an_outbox_stores_every_row_that_it_has_accepted(log, other):
 def queue(log, monkeypatch):
     """A worker that has prefetched enough jobs for its threads to take them without the loop."""
     monkeypatch.setattr(jobs, "_STALE_S", 60.0)
+    monkeypatch.setattr(jobs, "_KEEP_S", 60.0)
     fill(log)
     with log.queue("t", group="g", concurrency=500) as opened:
         opened.next_job().ack()

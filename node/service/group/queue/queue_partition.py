@@ -227,7 +227,7 @@ class QueuePartition:
         for offset in range(records.first, records.first + records.count):
             known = self.in_flight.get(offset)
             one = Range(offset, 1, records.attempt)
-            is_its_own = known is not None and known.member_id == member_id
+            is_its_own = known is not None and (known.member_id, known.attempt) == (member_id, one.attempt)
             is_unknown = self.next_offset <= offset < end or offset in self._settled.reopened
             is_free = known is None and is_unknown and self._is_open(offset)
             is_free = is_free and records.attempt >= self.attempt(offset)
@@ -238,6 +238,7 @@ class QueuePartition:
                 if offset >= self.next_offset:
                     heapq.heappush(self._apart, offset)
             else:
+                self.give_back(member_id, [offset])  # if a later attempt was in transit to it
                 yield one
 
     def give_back(self, member_id: int, offsets: Iterable[int]) -> None:

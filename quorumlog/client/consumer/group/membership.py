@@ -31,6 +31,7 @@ pb = service_pb2
 # The members of a failed leader rejoin spread over this time, not all at once.
 _RETURN: Final = Backoff(first_s=0.1, most_s=2.0)
 _JOIN_AGAIN: Final = errors.NotLeader, errors.NoLeader, errors.UnknownGroup  # that one expired just now
+_DEFAULT_CLIENT_IDS: Final = "quorumlog", "embedded"
 _LEAVE_S: Final = 5.0
 _LOOK_S: Final = 0.02  # poll interval while waiting for a stream to leave through
 _LOOK_FOR_TOPICS_S: Final = 10.0  # that match a regular expression
@@ -96,6 +97,7 @@ class Membership(Generic[H]):
         self._join_as = join
         self._wake = wake
         self._uuid = _drawn(connection)
+        self._tag = self._uuid[:3].hex()  # tells the workers of one host apart
         self._lease_s = options.session_timeout_ms / 1000
         self._news: asyncio.Queue[service_pb2.GroupMessage] = asyncio.Queue()  # that callbacks may delay
         self._stream = MemberStream(connection, options.group, self._lease_s, self._news.put_nowait)
@@ -303,6 +305,8 @@ class Membership(Generic[H]):
             lease_ms=options.session_timeout_ms,
         )
         join.MergeFrom(self._join_as)
+        if join.kind == entry_pb2.GROUP_QUEUE and join.client_id in _DEFAULT_CLIENT_IDS:
+            join.client_id += "-" + self._tag
         self.holdings.fill_join(join)
         return join
 
