@@ -18,6 +18,7 @@ NAMES = (
     "blocking_consumer",
     "group",
     "processor",
+    "jobs",
     "table",
     "blocking_table",
 )

@@ -159,6 +159,8 @@ class JobControl:
                     topic = self._target(origin, call)
                     if timer := await self._timer(group, topic, origin, batch):
                         chosen.setdefault(topic.topic_id, []).append((offset, timer))
+                    elif any(name == dead_letters.UNREAD_HEADER for name, _ in record.headers):
+                        unwanted.add(offset)  # neither the letter nor the topic has the job's content
                     else:
                         await self._send_again(call, group, topic, origin, record, _done(where, [offset]))
                         response.count += 1
