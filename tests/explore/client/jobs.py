@@ -292,7 +292,7 @@ class Run:
 def play(random, reached, **choices):
     with tempfile.TemporaryDirectory(prefix="quorumlog-jobs-", dir=MEMORY) as root, closing(World()) as world:
         world.run(Run(random, reached, Path(root), **choices).play())
-        assert not world.problems
+        assert not world.problems, world.problems
 
 
 _QUEUE = "node.service.group.queue."
