@@ -225,7 +225,7 @@ def _seconds_or_default(text: str) -> float | str:
     "--max-attempts",
     type=int,
     metavar="N",
-    help="for queues, the number of attempts before a job becomes a dead letter (default: 5)",
+    help="for queues with dead letters, the attempts before a job becomes one (0 for the default, 5)",
 )
 @click.option(
     "--dead-letters",

@@ -15,21 +15,9 @@ from quorumlog.copying.copier import Copier, CopyPlan
 from quorumlog.node.service.group.queue import queue_partition, scheduler
 from quorumlog.proto.delays import PREFIX
 from tests.support.embedded.cleaning import group_of
+from tests.support.embedded.queues import with_log, work
 from tests.support.virtual_time import in_virtual_time
 from tests.support.waiting import until
-
-
-def with_log(test):
-    """Run a test in virtual time, with an embedded log that has the topics "mails", "videos" and "dead"."""
-
-    @in_virtual_time
-    async def run(tmp_path):
-        async with quorumlog.open_async(tmp_path) as log:
-            for name in ("mails", "videos", "dead"):
-                await log.create_topic(name)
-            await test(log)
-
-    return run
 
 
 @pytest.fixture
@@ -37,12 +25,6 @@ def small_limits(monkeypatch):
     monkeypatch.setattr(queue_partition, "MAX_SETTLED", 16)
     monkeypatch.setattr(queue_partition, "CROWDED", 8)
     monkeypatch.setattr(scheduler, "REOPENED_MAX", 8)
-
-
-async def work(log, *topics, group="q", idle_ms=100, **options):
-    """Acknowledge all jobs that arrive, and return their values."""
-    async with log.queue(*(topics or ["mails"]), group=group, idle_ms=idle_ms, **options) as queue:
-        return [job.value async for job in queue if await job.ack()]
 
 
 async def delayed(log):
