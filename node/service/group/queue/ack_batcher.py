@@ -95,17 +95,19 @@ class AckBatcher:
     async def _propose_all(self) -> None:
         while self._gathered:
             together, self._gathered = self._gathered, {}
-            await asyncio.gather(*(self._propose(*each) for each in together.items()))
+            try:
+                proposals = [self._propose(*each) for each in together.items()]
+                await asyncio.gather(*proposals, return_exceptions=True)
+            finally:  # a cancellation may come before a proposal has begun
+                _abandon(together.values())
 
     async def _propose(self, where: AckTarget, gathered: _AckBatch) -> None:
         settle = where.settle_runs(gathered.settled.runs)
         settle.failed.extend(failed_records(gathered.settled.failed.items()))
         try:
             await propose_one(self._raft_group, entry_pb2.Operation(settle=settle), PROPOSAL_S)
-        except BaseException as error:
+        except Exception as error:  # noqa: BLE001 - the callers get it
             _fail(gathered, error)
-            if not isinstance(error, Exception):
-                raise
         else:
             gathered.proposed.set_result(None)
 
@@ -116,12 +118,17 @@ class AckBatcher:
             self._begin()
             return
         left, self._gathered = self._gathered, {}
-        for gathered in left.values():
-            _fail(gathered, asyncio.CancelledError())
+        _abandon(left.values())
 
 
-def _fail(gathered: _AckBatch, error: BaseException) -> None:
+def _abandon(batches: Iterable[_AckBatch]) -> None:
+    """Fail the batches that have no outcome yet."""
+    for gathered in batches:
+        if not gathered.proposed.done():
+            _fail(gathered, OutcomeUnknown("this node is no longer the leader"))
+
+
+def _fail(gathered: _AckBatch, error: Exception) -> None:
     """Raise an error in all callers that wait for this batch of job acknowledgements to commit."""
-    known = error if isinstance(error, Exception) else OutcomeUnknown("this node is no longer the leader")
-    gathered.proposed.set_exception(known)
+    gathered.proposed.set_exception(error)
     gathered.proposed.exception()  # mark it as retrieved, in case no one is waiting
