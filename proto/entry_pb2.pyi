@@ -861,12 +861,14 @@ class SeekGroup(_message.Message):
     def __init__(self, group_id: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicOffsets, _Mapping]]] = ...) -> None: ...
 
 class ConfigureGroup(_message.Message):
-    __slots__ = ("group_id", "settings")
+    __slots__ = ("group_id", "settings", "expected")
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_FIELD_NUMBER: _ClassVar[int]
     group_id: int
     settings: GroupSettings
-    def __init__(self, group_id: _Optional[int] = ..., settings: _Optional[_Union[GroupSettings, _Mapping]] = ...) -> None: ...
+    expected: GroupSettings
+    def __init__(self, group_id: _Optional[int] = ..., settings: _Optional[_Union[GroupSettings, _Mapping]] = ..., expected: _Optional[_Union[GroupSettings, _Mapping]] = ...) -> None: ...
 
 class DeleteGroup(_message.Message):
     __slots__ = ("group_id", "emptied_ms")

@@ -239,8 +239,11 @@ class Run:
         await self.log.pause_group(QUEUE, 5_000)
         self._ledger.pause = time.monotonic(), began_s + 5
         if self._random.random() < 0.5:
-            self._ledger.pause = 0, 0
-            await self.log.resume_group(QUEUE)
+            await self._resume()
+
+    async def _resume(self):
+        self._ledger.pause = 0, 0
+        await self.log.resume_group(QUEUE)
 
     async def _lost_session(self):
         outage_s = self._random.choice([0, 1, 1.5 * SESSION_MS / 1000])
@@ -271,7 +274,7 @@ class Run:
 
     async def _finish(self):
         await self._employ([TOPICS, TOPICS])
-        await self.log.resume_group(QUEUE)
+        await self._resume()
         self._is_ending = time.monotonic() + 15  # from then on, no backlog makes a job late
         await asyncio.sleep(15)
         async with self._lock:

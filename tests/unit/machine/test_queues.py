@@ -175,6 +175,18 @@ def test_a_deleted_topic_of_dead_letters_pauses_the_queue(side: Side) -> None:
     assert reason(side.node.one(configure)) is Reason.UNKNOWN_TOPIC
 
 
+def test_the_end_of_a_pause_does_not_undo_a_later_change(side: Side) -> None:
+    def configure(**fields):
+        return side.node.one(one(configure_group=pb.ConfigureGroup(group_id=side.group_id, **fields)))
+
+    short, endless = pb.GroupSettings(paused_for_ms=100), pb.GroupSettings(paused_for_ms=2**64 - 1)
+    configure(settings=endless)
+    assert reason(configure(settings=pb.GroupSettings(), expected=short)) is Reason.STALE_EPOCH
+    assert side.group.settings == endless
+    configure(settings=pb.GroupSettings(), expected=endless)
+    assert side.group.settings.paused_for_ms == 0
+
+
 def test_a_state_has_everything(side: Side, tmp_path: Path) -> None:
     side.settle(2, (1, 4, 1), failed=((5, 1), (9, 1)))
     side.settle(6, (1,), given_up=pb.EXPIRED)

@@ -367,6 +367,8 @@ class QueueManager:
             pause.paused_for_ms, pause.pause_reason = 0, ""
         if pause is not None:
             change = entry_pb2.ConfigureGroup(group_id=dispatcher.group.group_id, settings=pause)
+            if self._machine.has(Feature.JOB_TIMERS):  # do not undo an operator's change in flight
+                change.expected.CopyFrom(dispatcher.group.settings)
             self._spawn(self._configure(change))
         self._report_deleted(dispatcher)
         ranges = list(islice(dispatcher.dispatch(now_s), _RANGES_MAX))
