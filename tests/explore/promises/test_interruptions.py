@@ -307,7 +307,7 @@ async def test_what_cannot_work_any_more_says_so(cluster: RealCluster, end: str)
         await process.wait()
         raise PromiseBroken("it hangs") from None
     assert out == b"ok\n"
-    assert process.returncode == 0
+    assert process.returncode == (120 if end == "closed" else 0)  # the closed loop has abandoned a record
 
 
 PROGRAMS = {

@@ -17,7 +17,7 @@ from quorumlog.command.main import build_parser
 from quorumlog.command.shell import completions
 from quorumlog.command.shell.profile_file import save_profiles
 from quorumlog.command.shell.profiles import Profile, Profiles
-from tests.support.client.clusters import RealCluster
+from tests.support.fake_node import FakeCluster
 from tests.support.waiting import UNIT_S
 
 FORMS = ("text", "wide", "json", "pretty", "yaml")
@@ -155,7 +155,8 @@ def test_bash_completes(command: Path, line: str, parts: list[str], replies: lis
 
 
 @pytest.mark.quick
-def test_bash_completes_topics_and_nodes(command: Path, distant: RealCluster) -> None:
+@pytest.mark.fake_nodes
+def test_bash_completes_topics_and_nodes(command: Path, distant: FakeCluster) -> None:
     servers = distant.nodes["n1"].address
     topics = shell(
         command, "bash", "-c", BASH, "bash", "quorumlog tail ", "quorumlog", "tail", "", servers=servers
