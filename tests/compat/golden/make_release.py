@@ -137,6 +137,13 @@ def backup(build: Build, out: Path) -> None:
         build.python(*CLI, "backup", "create", str(out / "backups"), "-s", nodes["n1"].client_address)
 
 
+def grown(build: Build, out: Path) -> None:
+    """Two nodes, of which n2 has joined later."""
+    with _nodes(build, out) as nodes:
+        _fill(build, nodes)
+        _add_follower(build, nodes)
+
+
 def size_limit(build: Build, out: Path) -> None:
     """Three nodes with the records 0 to 199 in `events`, and a cluster-wide log.retention_bytes.
 
@@ -199,10 +206,7 @@ def without_id(build: Build, out: Path, *, has_follower: bool) -> None:
         nodes.start()
         _run(build, nodes, "client.upgrade(3)")  # the last level without an id
         if has_follower:
-            other = nodes.another("n2")
-            other.environment.update(build.environment)
-            nodes.start("n2")
-            _run(build, nodes, f"client.add_member('n2', '{other.peer_address}')")
+            _add_follower(build, nodes)
         deletion = "for topic in client.list_topics(): client.delete_topic(topic.name)"
         _run(build, nodes, deletion, "client.set_setting('log.retention_age', '1s')")
         eventually(lambda: nodes.status("n1").log_start > 1, "the first membership entry is deleted", 90)
@@ -225,11 +229,7 @@ def states(build: Build, out: Path) -> None:
 def _nodes(build: Build, out: Path, count: int = 1, *, starts: bool = True) -> Iterator[NodeCluster]:
     """Run nodes of a release. Then stop them, and move their directories to `out`."""
     with tempfile.TemporaryDirectory() as name, NodeCluster(Path(name), count) as nodes:
-        peers = [f"{each.node_id}={each.peer_address}" for each in nodes]
-        for each in nodes:
-            each.addresses = replace(each.addresses, wire="")  # the first release has no such port
-            each.configure({"cluster": "test", "peers": peers, **SETTINGS})
-            each.environment.update(build.environment)
+        _configure(build, nodes)
         if starts:
             nodes.start()
         yield nodes
@@ -238,6 +238,21 @@ def _nodes(build: Build, out: Path, count: int = 1, *, starts: bool = True) -> I
             nodes.stop()
         for each in nodes:
             shutil.move(each.data, out / each.node_id)
+
+
+def _configure(build: Build, nodes: NodeCluster) -> None:
+    peers = [f"{each.node_id}={each.peer_address}" for each in nodes]
+    for each in nodes:
+        each.addresses = replace(each.addresses, wire="")  # the first release has no such port
+        each.configure({"cluster": "test", "peers": peers, **SETTINGS})
+        each.environment.update(build.environment)
+
+
+def _add_follower(build: Build, nodes: NodeCluster) -> None:
+    other = nodes.another("n2")
+    _configure(build, nodes)
+    nodes.start("n2")
+    _run(build, nodes, f"client.add_member('n2', '{other.peer_address}')")
 
 
 @contextmanager
@@ -299,6 +314,7 @@ FIXTURES: dict[str, Callable[[Build, Path], None]] = {
     **{f"{version}/backup": backup for version in VERSIONS[1:]},
     **{f"{version}/tiered": tiered for version in (*VERSIONS[3:], "0.6.0")},
     "0.1.0/cluster": partial(node, count=3),
+    "0.1.0/grown": grown,
     "0.1.0/reserved-names": reserved_names,
     "0.1.1/lost-gap": partial(lost_gap, keeps_segment=False),
     "0.1.1/lost-gap-with-segment": partial(lost_gap, keeps_segment=True),

@@ -51,7 +51,7 @@ def test_every_released_feature_level_has_its_fixtures() -> None:
 
 
 @pytest.mark.slow
-@each_fixture("node", "crashed", "cluster")
+@each_fixture("node", "crashed", "cluster", "grown")
 def test_nodes_start_on_their_directories(fixture: str, start_cluster: StartCluster, tmp_path: Path) -> None:
     for data in unpack(fixture, tmp_path / "untouched").glob("n?"):
         run("verify", data)

@@ -79,6 +79,28 @@ def test_level_4_has_room_for_more_partitions_in_groups(node, partitions, monkey
     assert node.machine.groups.usage.partitions == partitions
 
 
+@pytest.mark.parametrize(("level", "offset"), [(3, 5), (4, 2)])
+def test_below_level_4_a_trim_moves_an_idle_group_at_once(node, offset, monkeypatch):
+    node.one(append(1, [b"x"] * 10))
+    side = Side(node)
+    side.commit(0, 0, 2)
+    monkeypatch.setattr(groups, "LEVEL_3_GROUPS", 0)
+    node.one(one(move_starts=pb.MoveStarts(topics=[pb.TopicStart(topic_id=1, start_offsets=[5, 0, 0])])))
+    assert side.offset(0) == offset
+
+
+@pytest.mark.parametrize(("level", "offset"), [(3, 2), (4, 5)])
+def test_below_level_4_a_join_moves_no_offset(tmp_path, level, offset):
+    with machine_on_log(tmp_path) as node:
+        node.entry(create("orders"), level=level)
+        node.one(append(1, [b"x"] * 10))
+        side = Side(node)
+        side.commit(0, 0, 2)
+        node.machine.topics.named("orders").partitions[0].start_offset = 5  # a trim would move the group
+        side.join("a")
+        assert side.offset(0) == offset
+
+
 @pytest.mark.parametrize(
     "use",
     [

@@ -21,6 +21,7 @@ from tests.support.commands import (
     machine_on_log,
     together,
 )
+from tests.support.machine.groups import Side, one
 from tests.support.machine.operations import rise
 
 
@@ -147,3 +148,28 @@ def test_an_upgrade_assigns_the_cluster_id_from_level_4(
     setting = entry_pb2.SetFeatureLevel(level=level, birth_id=b"assigned")
     node.one(((entry_pb2.Operation(set_feature_level=setting),), ()))
     assert node.machine.birth_id == birth_id
+
+
+def test_a_partition_that_was_assigned_below_level_6_gets_its_assignment_epoch_later(
+    node: MachineOnLog,
+) -> None:
+    def assign(partition: int) -> int:
+        """Give the only member a partition, and return the epoch with which it learns of that."""
+        (member,) = side.group.members.values()
+        moves = entry_pb2.TopicMoves(topic_id=1, partitions=[partition], members=[member.member_id])
+        ids = {"group_id": side.group_id}
+        side.result(one(assign_partitions={**ids, "expected_epoch": side.group.epoch, "topics": [moves]}))
+        side.result(one(consumer_heartbeat={**ids, "kafka_id": "a", "epoch": member.epoch}))
+        return side.group.members[member.member_id].epoch
+
+    node.entry(create("orders", 2), level=5)
+    side = Side(node)
+    side.result(
+        one(consumer_heartbeat={"group_id": side.group_id, "kafka_id": "a", "member": {"topics": ["orders"]}})
+    )
+    first = assign(0)
+    assert side.group.topics[1].assignment_epoch(0) == 0
+    node.one(rise(6))
+    second = assign(1)
+    assert 0 < first < second
+    assert [side.group.topics[1].assignment_epoch(each) for each in (0, 1)] == [first, second]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import product
+
 import pytest
 
 from quorumlog.client import AsyncClient, InvalidRequest
@@ -10,8 +12,13 @@ from tests.support.local_node import LocalNode, batch_of
 from tests.support.node.requests import create_unchecked
 
 
-@pytest.mark.parametrize("partitions", [1, PARTITIONS])
-@pytest.mark.parametrize("name", ["_audit", "_later.7", "_later.20240101", "_later.orders"])
+@pytest.mark.parametrize(
+    ("name", "partitions"),
+    [
+        *product(["_audit", "_later.7", "_later.20240101", "_later.orders"], [1, PARTITIONS]),
+        ("_later.4096", 1),  # a queue could have this id
+    ],
+)
 async def test_it_is_listed_written_read_and_deleted(node: LocalNode, name: str, partitions: int) -> None:
     await create_unchecked(node, name, partitions)
     await node.node._parts.services.group_manager._delete_lanes()
