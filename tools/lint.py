@@ -8,7 +8,9 @@ import sys
 from collections.abc import Iterator
 from importlib.util import resolve_name
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeGuard
+
+from quorumlog.proto.features import FLOOR_LEVEL, Feature
 
 ROOT: Final = Path(__file__).parent.parent
 PACKAGES: Final = (
@@ -22,6 +24,8 @@ PACKAGES: Final = (
 )
 TASKS: Final = "proto/tasks.py"
 FEATURES: Final = "proto/features.py"
+# Only these meet a feature level below the floor.
+OLD_DATA_READERS: Final = ("node/machine/", "quorumlog/backup/")
 CONVERSIONS: Final = "node/base/conversion_budget.py"
 FORKING: Final = "quorumlog/client/base/forking.py"
 ARGUMENTS: Final = "quorumlog/client/base/arguments.py"
@@ -117,6 +121,8 @@ def problems(name: str, source: str) -> Iterator[str]:
     for node in nodes:
         if isinstance(node, ast.Compare) and _compares_level(node):
             yield f"{name}:{node.lineno}: a feature level is compared with a number: use {FEATURES}"
+        if _is_below_floor(node) and not name.startswith(OLD_DATA_READERS):
+            yield f"{name}:{node.lineno}: every running node has this feature: delete the branch"
         if not isinstance(node, ast.Call):
             continue
         owner, _, called = ast.unparse(node.func).rpartition(".")
@@ -272,6 +278,13 @@ def _matches_text(node: ast.expr) -> bool:
             return True
         case ast.Compare(ops=[ast.Eq() | ast.NotEq() | ast.In() | ast.NotIn()]):
             return bool(_ERROR_TEXT.search(ast.unparse(node)))
+    return False
+
+
+def _is_below_floor(node: ast.AST) -> TypeGuard[ast.Attribute]:
+    match node:
+        case ast.Attribute(value=ast.Name(id="Feature"), attr=name):
+            return Feature[name].is_in(FLOOR_LEVEL)
     return False
 
 
