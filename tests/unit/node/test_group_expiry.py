@@ -34,6 +34,7 @@ def after_a_month(node, client, monkeypatch):
 
     async def remaining():
         monkeypatch.setattr(expiry, "UNUSED_MS", 1)
+        monkeypatch.setattr(expiry, "EMPTY_MS", 1)
         for _ in range(2):  # the second one is deleted by a check that began after all others were old
             await client.commit_offsets("witness", {("empty", 0): 0})
             await until(lambda: node.raft_group.machine.groups.named("witness") is None)
