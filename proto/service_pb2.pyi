@@ -259,13 +259,14 @@ class TransactResult(_message.Message):
     def __init__(self, base_offset: _Optional[int] = ...) -> None: ...
 
 class FetchRequest(_message.Message):
-    __slots__ = ("topic", "partition", "offset", "max_bytes", "max_wait_ms", "consistency", "topic_id", "after", "as_stored", "encodings", "require_current")
+    __slots__ = ("topic", "partition", "offset", "max_bytes", "max_wait_ms", "consistency", "refused_index", "topic_id", "after", "as_stored", "encodings", "require_current")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
     MAX_WAIT_MS_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    REFUSED_INDEX_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     AS_STORED_FIELD_NUMBER: _ClassVar[int]
@@ -277,12 +278,13 @@ class FetchRequest(_message.Message):
     max_bytes: int
     max_wait_ms: int
     consistency: Consistency
+    refused_index: int
     topic_id: int
     after: _containers.RepeatedScalarFieldContainer[bytes]
     as_stored: bool
     encodings: _containers.RepeatedScalarFieldContainer[int]
     require_current: bool
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_wait_ms: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., as_stored: bool = ..., encodings: _Optional[_Iterable[int]] = ..., require_current: bool = ...) -> None: ...
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_wait_ms: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., refused_index: _Optional[int] = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., as_stored: bool = ..., encodings: _Optional[_Iterable[int]] = ..., require_current: bool = ...) -> None: ...
 
 class FetchResponse(_message.Message):
     __slots__ = ("batches", "high_watermark", "start_offset", "next_offset", "deletes_since", "throttled_ms", "token")
@@ -449,10 +451,11 @@ class TopicEnds(_message.Message):
     def __init__(self, partitions: _Optional[_Iterable[int]] = ..., offsets: _Optional[_Iterable[int]] = ..., thinned_at: _Optional[int] = ...) -> None: ...
 
 class ListOffsetsRequest(_message.Message):
-    __slots__ = ("topic", "queries", "consistency", "topic_id", "after", "require_current", "bounds_of")
+    __slots__ = ("topic", "queries", "consistency", "refused_index", "topic_id", "after", "require_current", "bounds_of")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     QUERIES_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    REFUSED_INDEX_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
@@ -460,11 +463,12 @@ class ListOffsetsRequest(_message.Message):
     topic: str
     queries: _containers.RepeatedCompositeFieldContainer[OffsetQuery]
     consistency: Consistency
+    refused_index: int
     topic_id: int
     after: _containers.RepeatedScalarFieldContainer[bytes]
     require_current: bool
     bounds_of: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, topic: _Optional[str] = ..., queries: _Optional[_Iterable[_Union[OffsetQuery, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ..., bounds_of: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, topic: _Optional[str] = ..., queries: _Optional[_Iterable[_Union[OffsetQuery, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., refused_index: _Optional[int] = ..., topic_id: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ..., bounds_of: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class OffsetQuery(_message.Message):
     __slots__ = ("partition", "earliest", "latest", "append_time_ms", "last_records", "before")
@@ -625,26 +629,30 @@ class DeleteTopicRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., topic_id: _Optional[int] = ...) -> None: ...
 
 class DescribeTopicRequest(_message.Message):
-    __slots__ = ("name", "consistency", "after", "require_current")
+    __slots__ = ("name", "refused_index", "consistency", "after", "require_current")
     NAME_FIELD_NUMBER: _ClassVar[int]
+    REFUSED_INDEX_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
     name: str
+    refused_index: int
     consistency: Consistency
     after: _containers.RepeatedScalarFieldContainer[bytes]
     require_current: bool
-    def __init__(self, name: _Optional[str] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., refused_index: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
 
 class ListTopicsRequest(_message.Message):
-    __slots__ = ("consistency", "after", "require_current")
+    __slots__ = ("refused_index", "consistency", "after", "require_current")
+    REFUSED_INDEX_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
+    refused_index: int
     consistency: Consistency
     after: _containers.RepeatedScalarFieldContainer[bytes]
     require_current: bool
-    def __init__(self, consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
+    def __init__(self, refused_index: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
 
 class TopicResponse(_message.Message):
     __slots__ = ("topic", "token", "warnings")

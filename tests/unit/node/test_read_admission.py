@@ -47,6 +47,15 @@ async def outcome(node, method, request):
     return pb.Failure.FromString(frame.payload).reason if frame.kind == Kind.REFUSED else "OK"
 
 
+async def test_a_raft_index_in_place_of_a_token_is_refused(node):
+    methods = [method for method in Method if hasattr(request_of(method), "refused_index")]
+    assert len(methods) == 4
+    for method in methods:
+        request = request_of(method)
+        request.refused_index = 1
+        assert await outcome(node, method, request) == "BAD_REQUEST", method
+
+
 async def test_a_token_is_honoured_at_every_consistency(node):
     ahead = token_at(node.raft_group.machine, node.engine.applied_index + 100)
     with_tokens = [method for method in Method if hasattr(request_of(method), "after")]
