@@ -56,6 +56,7 @@ class Program:
         self._file = root / "table-0" if random.random() < 0.5 else None
         self._numbers = count(1)
         self._histories = {}  # by topic id
+        self._grown = set()  # the ids of topics that have gained partitions
         self._open = {}  # by Kafka transaction: its records
         self._table = None  # while it is loaded
         self._looked_at = None  # the table's number of changes, at the last full look
@@ -198,6 +199,8 @@ class Program:
             return
         value = b"%d" % next(self._numbers) if random.random() < 0.8 else None
         read = random.choice([False, False, None, await self._table.entry(key)])
+        if self._open and self._topic.topic_id in self._grown:
+            read = False  # a condition would guard every partition, and so wait for the open transaction
         with suppress(GuardFailed):
             written = await self._table.put(key, value, if_unchanged=read)
             self._history.add(written.partition, written.offset, key, value)
@@ -240,6 +243,7 @@ class Program:
         await self._log.create_topic(TOPIC, random.choice([1, 2, 3, 5]), key_guards=key_guards, **compaction)
 
     async def add_partition(self):
+        self._grown.add(self._topic.topic_id)
         await self._log.add_partitions(TOPIC, len(self._topic.partitions) + 1, force=True)
 
     async def recreate(self):

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from quorumlog.client.connection.tls import Tls
 from quorumlog.proto import service_pb2
-from tests.support.certificates import TestAuthority
+from tests.support.certificates import ROLES, TestAuthority
 from tests.support.local_node import batch_of
 from tests.support.nodes import NodeCluster
 from tests.support.waiting import UNIT_S, eventually
@@ -54,8 +54,8 @@ class Abused:
         return self.cluster[node_id or self.leader].peer_address
 
     def client(self, name: str = "anybody", *roles: str) -> Tls | None:
-        """What a client of the cluster shows."""
-        return self.authority.client(name, roles) if self.authority is not None else None
+        """What a client of the cluster shows. By default it has the usual roles."""
+        return self.authority.client(name, roles or ROLES) if self.authority is not None else None
 
     def append(self) -> None:
         """Write a record by way of a follower, and read the topic's end from it."""
