@@ -20,11 +20,10 @@ from quorumlog.client import (
 )
 from tests.explore.promises.odd_values import odd
 from tests.explore.promises.rounds import PromiseBroken, ended, reported, rounds
-from tests.support.client.clusters import addresses
-from tests.support.fake_node import FakeCluster
+from tests.support.client.clusters import RealCluster, addresses
 from tests.support.flavours import Connect
 
-Both = tuple[Connect, FakeCluster]
+Both = tuple[Connect, RealCluster]
 
 
 class Frame:
@@ -323,7 +322,7 @@ async def test_any_option_of_a_consumer(both: Both) -> None:
             await check_consumer(connect, cluster, dice)
 
 
-async def check_consumer(connect: Connect, cluster: FakeCluster, dice: random.Random) -> None:
+async def check_consumer(connect: Connect, cluster: RealCluster, dice: random.Random) -> None:
     async with connect(addresses(cluster), **QUICK) as client:
         options = {"end": "latest", **odd_options("consumer", dice)}
         what = shown("client.consumer", *options.items())

@@ -15,11 +15,10 @@ from quorumlog.client.base import arguments, errors
 from quorumlog.client.producer import requests, sender
 from quorumlog.proto import batch as batch_module
 from quorumlog.proto import encode
-from tests.support.client.clusters import addresses, stored
-from tests.support.fake_node import FakeCluster
+from tests.support.client.clusters import RealCluster, addresses, stored
 from tests.support.flavours import Connect
 
-Both = tuple[Connect, FakeCluster]
+Both = tuple[Connect, RealCluster]
 
 
 class Index:

@@ -6,8 +6,7 @@ import inspect
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterator
-from contextlib import AsyncExitStack
+from collections.abc import Callable
 
 import pytest
 
@@ -16,26 +15,13 @@ from quorumlog.client.base import errors
 from quorumlog.client.base.kafka_names import MissingMethod
 from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.local.addresses import free_ports
-from tests.support.fake_node import FakeCluster, FakeNode
 from tests.support.waiting import UNIT_S
 
 
 @pytest.fixture
-def address() -> Iterator[str]:
-    """A fake node. It runs on the clients' own loop: grpc.aio serves a process best through one."""
-    thread = LoopThread.shared()
-    running = AsyncExitStack()
-
-    async def start() -> str:
-        cluster = FakeCluster()
-        node = await running.enter_async_context(FakeNode(cluster, "n1"))
-        cluster.leader = "n1"
-        cluster.create("one")
-        cluster.create("t", partitions=3)
-        return node.address
-
-    yield thread.run(start())
-    thread.run(running.aclose())
+def address(distant) -> str:
+    """A node that runs on the clients' own loop."""
+    return distant.nodes["n1"].address
 
 
 def test_produce_and_consume(address: str) -> None:

@@ -17,7 +17,6 @@ import pytest
 from quorumlog.client import Client
 from quorumlog.client.base.loop_thread import LoopThread
 from tests.support.client.clusters import RealCluster, addresses
-from tests.support.fake_node import FakeCluster
 from tests.support.snapshots import check_snapshot
 from tests.support.waiting import UNIT_S
 
@@ -84,7 +83,7 @@ def test_the_traceback_of_a_mistake_is_short(distant: RealCluster, tmp_path: Pat
     check_snapshot("tracebacks", text, Path(__file__).with_name("snapshots"))
 
 
-def start(program: str, directory: Path, cluster: FakeCluster) -> subprocess.Popen[str]:
+def start(program: str, directory: Path, cluster: RealCluster) -> subprocess.Popen[str]:
     directory.mkdir()
     (directory / "shop.py").write_text(HEAD + program)
     environment = {**os.environ, "SERVERS": ",".join(addresses(cluster)), "PYTHONDEVMODE": ""}

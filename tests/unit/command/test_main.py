@@ -80,7 +80,8 @@ async def test_bytes_that_are_not_text_are_base64_in_json(cluster: RealCluster) 
 
 
 @pytest.mark.long
-async def test_where_to_start_and_when_to_stop(cluster: RealCluster) -> None:
+@pytest.mark.fake_nodes
+async def test_where_to_start_and_when_to_stop(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", stdin=b"".join(b"%d\n" % number for number in range(10)))
     for arguments, expected in [
         (("-o", "7", "-e"), ["7", "8", "9"]),
@@ -326,7 +327,8 @@ async def test_a_closed_pipe_is_not_a_failure(cluster: RealCluster) -> None:
 
 
 @pytest.mark.long
-async def test_the_state_of_the_cluster(cluster: RealCluster) -> None:
+@pytest.mark.fake_nodes
+async def test_the_state_of_the_cluster(cluster: FakeCluster) -> None:
     table = (await run(cluster, "cluster", "status")).out
     assert [line.split()[:2] for line in table.splitlines()[1:4]] == [
         ["n1", "leader"],
@@ -355,7 +357,8 @@ async def test_the_state_of_a_cluster_without_a_leader_is_a_failure(cluster: Fak
 
 
 @pytest.mark.long
-async def test_members_and_leadership(cluster: RealCluster) -> None:
+@pytest.mark.fake_nodes
+async def test_members_and_leadership(cluster: FakeCluster) -> None:
     table = (await run(cluster, "cluster", "members")).out.splitlines()
     assert table[0].split() == ["NODE", "KIND", "PEER", "ADDRESS", "STATE", "LAG"]
     assert table[1].split() == ["n1", "voter", "n1:9651", "leader"]

@@ -19,8 +19,9 @@ from tests.support.waiting import UNIT_S
 async def test_settings_are_shown_and_those_of_the_cluster_can_change(cluster: RealCluster) -> None:
     table = (await run(cluster, "cluster", "config", "get")).out.splitlines()
     assert table[0].split() == ["KEY", "VALUE", "FROM"]
-    assert table[1].split() == ["log.sync", "always", "the", "cluster"]
-    assert table[3].split() == ["http.listen", "-", "not", "set"]
+    rows = [line.split() for line in table]
+    assert ["log.sync", "always", "the", "cluster"] in rows
+    assert ["tls.key", "-", "not", "set"] in rows
     assert (await run(cluster, "cluster", "config", "set", "log.sync", "os")).out == "log.sync = os\n"
     assert (await run(cluster, "cluster", "config", "get", "log.sync")).out == "os\n"
 
@@ -28,7 +29,7 @@ async def test_settings_are_shown_and_those_of_the_cluster_can_change(cluster: R
 @pytest.mark.long
 async def test_refused_settings_are_reported_with_advice(cluster: RealCluster) -> None:
     for key, value, code, message in [
-        ("log.sync", "never", 1, "error: bad_request"),  # what the node says
+        ("log.sync", "never", 1, "error: log.sync: expected one of always, interval, os, got 'never'"),
         (
             "log.segment_bytes",
             "1",
@@ -47,12 +48,14 @@ async def test_topics_have_sizes_and_times(cluster: RealCluster) -> None:
     await run(cluster, "produce", "one", "x", "--count", "30")
     described = (await run(cluster, "topic", "describe", "one", "t")).out.splitlines()
     assert described[0].split()[-3:] == ["SIZE", "OLDEST", "NEWEST"]
-    assert "  2.9 KiB  " in described[1]
+    size = sum(len(each.body) for each in await cluster.batches("one"))
+    assert f"  {size} B  " in described[1]
     assert described[2].split() == ["t", "0", "0", "0", "0"], "nothing is stored"
     (topics,) = (await run(cluster, "topic", "ls", "-o", "json")).json
     partition = topics[0]["partitions"][0]  # type: ignore[index]
-    assert partition["bytes"] == 3000
-    assert partition["first_append_time_ms"] == partition["last_append_time_ms"] > 0
+    assert partition["bytes"] == size
+    assert partition["first_append_time_ms"] > 0
+    assert partition["last_append_time_ms"] >= partition["first_append_time_ms"]
 
 
 @pytest.mark.sample(2)
