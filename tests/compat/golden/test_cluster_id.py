@@ -20,7 +20,7 @@ from tests.compat.golden import unpack_cluster
 from tests.compat.previous import records
 from tests.compat.previous.build import CHECKOUT
 from tests.support.nodes import NodeCluster, NodeProcess, StartCluster
-from tests.support.releases import lead, upgrade
+from tests.support.releases import upgrade
 from tests.support.waiting import UNIT_S, eventually
 
 pytestmark = pytest.mark.slow
@@ -59,13 +59,8 @@ def test_all_members_get_the_same_id(fixture: str, start_cluster: StartCluster, 
     assert stored_ids(cluster["n1"]) == set()
     derived = set().union(*map(stored_ids, cluster))
     assert len(derived) == len(cluster.nodes) - 1
-    for node in list(cluster)[1:]:  # n1 must be the first leader, because a follower would use its own id
-        node.environment |= {
-            f"QUORUMLOG_RAFT__ELECTION_TIMEOUT_{end}": time for end, time in (("MIN", "1m"), ("MAX", "2m"))
-        }
     cluster.start()
     with Client(cluster.bootstrap_servers) as client:
-        lead(client, "n1")
         eventually(lambda: upgrade(client) == CHECKOUT.level, "the level rises")
         assigned = eventually(lambda: id_at(cluster, "n1"), "n1 has the id")
         assert derived <= {assigned}

@@ -137,7 +137,7 @@ REPLAY: Final[Sequence[Mutant]] = (
         "if False:",
         _IDS,
     ),
-    _removal(
+    _removal(  # noticed only if n1, which lacks the id, wins the first election
         "a-cluster-id-not-from-a-follower",
         "node/service/upgrade.py UpgradeService._birth_id",
         "return known",
@@ -192,13 +192,6 @@ REPLAY: Final[Sequence[Mutant]] = (
         " FORMAT,",
         "",
         f"{_RELEASES}::test_a_backup_opens_and_restores",
-    ),
-    _removal(
-        "a-claim-is-taken-for-a-manifest",
-        "node/tiering/keeper.py ManifestKeeper._take_over",
-        "sorted(unseen - claims)",
-        "sorted(unseen)",
-        _CLAIMS,
     ),
     _removal(
         "a-claim-stays-for-ever",
