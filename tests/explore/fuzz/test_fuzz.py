@@ -11,6 +11,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+import cramjam
 import pytest
 import zstandard
 from hypothesis import given, settings
@@ -19,7 +20,6 @@ from hypothesis import strategies as st
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import BadBatch, decode_batch
 from quorumlog.proto.checksum import crc32c
-from quorumlog.proto.codec import compress
 from tests.explore.fuzz.judge import Misbehaved, judge, made
 from tests.explore.fuzz.targets import MIB, TARGETS, Target
 
@@ -110,7 +110,7 @@ def test_a_bomb_does_not_go_off(codec: str, tmp_path: Path) -> None:
     """512 MiB of zeros in half a MiB; looked at from outside, since C code allocates, too."""
     zeros = bytes(512 * MIB)
     if codec == "lz4":
-        body = compress(batch_pb2.CODEC_LZ4, zeros)
+        body = bytes(cramjam.lz4.compress(zeros, level=0))
     else:
         with_size = codec == "zstd"
         body = zstandard.ZstdCompressor(write_content_size=with_size).compress(zeros)
