@@ -45,6 +45,11 @@ class Origin(NamedTuple):
         return None
 
 
+def progress_group_of(queue: str) -> str:
+    """Return the name of the queue whose jobs are the dead letters of `queue`. A redrive completes them."""
+    return f"{queue}.redrive"
+
+
 def dead_letter_headers(
     *, group: str, topic: str, partition: int, offset: int, attempts: int, reason: str
 ) -> tuple[tuple[str, bytes], ...]:

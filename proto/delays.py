@@ -19,12 +19,15 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, NamedTuple, TypeAlias
 
+from quorumlog.proto.stamp import raft_index_of
+
 Headers: TypeAlias = tuple[tuple[str, bytes], ...]
 
 LANES: Final = 17
 PARTITIONS: Final = LANES + 1
 READY: Final = 0
 PREFIX: Final = "_later."
+DUE_JOBS: Final = "(due jobs)"  # in place of a hidden topic's name, where lag is shown by topic
 MAX_DELAY_MS: Final = 365 * 86_400_000
 LEVEL_7_RETRY_MS: Final = 2**32 - 1  # the longest delay of a retry that all nodes can store below level 8
 DELAY_HEADER: Final = "quorumlog-delay"
@@ -68,6 +71,17 @@ def topic_of(group_id: int) -> str:
 def timer_topic_of(group_id: int, topic_id: int) -> str:
     """Return the name of the hidden topic that holds a queue's timers for one topic."""
     return f"{PREFIX}{group_id}.{topic_id}"
+
+
+def queue_of(name: str, topic_id: int, partitions: int) -> int | None:
+    """Return the id of the queue that a hidden topic belongs to; None for a user's topic of any name."""
+    if not name.startswith(PREFIX) or partitions != PARTITIONS:
+        return None
+    number, dot, source = name.removeprefix(PREFIX).partition(".")
+    if not number.isdecimal() or (dot and not (source.isdecimal() and int(source) < topic_id)):
+        return None
+    # All ids derive from Raft indexes, and a queue is created before its topic.
+    return int(number) if 0 < raft_index_of(int(number)) < topic_id else None
 
 
 def lane_of(wait_ms: int) -> int:

@@ -1548,7 +1548,7 @@ class GroupMember(_message.Message):
     def __init__(self, member_id: _Optional[int] = ..., uuid: _Optional[bytes] = ..., instance_id: _Optional[str] = ..., client_id: _Optional[str] = ..., identity: _Optional[str] = ..., host: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., globs: _Optional[_Iterable[str]] = ..., lease_ms: _Optional[int] = ..., joined_ms: _Optional[int] = ..., kafka_id: _Optional[str] = ..., rebalance_ms: _Optional[int] = ..., metadata: _Optional[bytes] = ..., assignment: _Optional[bytes] = ..., matched: _Optional[int] = ..., regex: _Optional[str] = ..., assignor: _Optional[str] = ..., rack: _Optional[str] = ..., epoch: _Optional[int] = ..., previous_epoch: _Optional[int] = ..., announced: _Optional[int] = ..., acknowledged: _Optional[int] = ..., has_deleted: bool = ...) -> None: ...
 
 class GroupPartitions(_message.Message):
-    __slots__ = ("topic_id", "offsets", "commit_ms", "owners", "granted_at", "pending", "metadata", "stopped_at", "settled", "dead", "expired", "leader_epochs", "assignment_epochs", "gap_starts", "timers")
+    __slots__ = ("topic_id", "offsets", "commit_ms", "owners", "granted_at", "pending", "metadata", "stopped_at", "settled", "dead", "expired", "leader_epochs", "assignment_epochs", "gap_starts", "timers", "redriven")
     class MetadataEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1585,6 +1585,7 @@ class GroupPartitions(_message.Message):
     ASSIGNMENT_EPOCHS_FIELD_NUMBER: _ClassVar[int]
     GAP_STARTS_FIELD_NUMBER: _ClassVar[int]
     TIMERS_FIELD_NUMBER: _ClassVar[int]
+    REDRIVEN_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     offsets: _containers.RepeatedScalarFieldContainer[int]
     commit_ms: _containers.RepeatedScalarFieldContainer[int]
@@ -1600,7 +1601,8 @@ class GroupPartitions(_message.Message):
     assignment_epochs: _containers.RepeatedScalarFieldContainer[int]
     gap_starts: _containers.RepeatedScalarFieldContainer[int]
     timers: QueueTimers
-    def __init__(self, topic_id: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., commit_ms: _Optional[_Iterable[int]] = ..., owners: _Optional[_Iterable[int]] = ..., granted_at: _Optional[_Iterable[int]] = ..., pending: _Optional[_Iterable[int]] = ..., metadata: _Optional[_Mapping[int, str]] = ..., stopped_at: _Optional[_Mapping[int, int]] = ..., settled: _Optional[_Mapping[int, SettledRecords]] = ..., dead: _Optional[int] = ..., expired: _Optional[int] = ..., leader_epochs: _Optional[_Iterable[int]] = ..., assignment_epochs: _Optional[_Iterable[int]] = ..., gap_starts: _Optional[_Iterable[int]] = ..., timers: _Optional[_Union[QueueTimers, _Mapping]] = ...) -> None: ...
+    redriven: int
+    def __init__(self, topic_id: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., commit_ms: _Optional[_Iterable[int]] = ..., owners: _Optional[_Iterable[int]] = ..., granted_at: _Optional[_Iterable[int]] = ..., pending: _Optional[_Iterable[int]] = ..., metadata: _Optional[_Mapping[int, str]] = ..., stopped_at: _Optional[_Mapping[int, int]] = ..., settled: _Optional[_Mapping[int, SettledRecords]] = ..., dead: _Optional[int] = ..., expired: _Optional[int] = ..., leader_epochs: _Optional[_Iterable[int]] = ..., assignment_epochs: _Optional[_Iterable[int]] = ..., gap_starts: _Optional[_Iterable[int]] = ..., timers: _Optional[_Union[QueueTimers, _Mapping]] = ..., redriven: _Optional[int] = ...) -> None: ...
 
 class QueueTimers(_message.Message):
     __slots__ = ("heads", "marks", "waiting")

@@ -787,16 +787,37 @@ class StatusRequest(_message.Message):
 class Figures(_message.Message):
     __slots__ = ("records_out", "bytes_out", "queues")
     class Queue(_message.Message):
-        __slots__ = ("group_id", "ready", "delayed", "in_flight")
+        __slots__ = ("group_id", "ready", "delayed", "in_flight", "ready_unknown", "delayed_unknown", "stop_reason", "running")
         GROUP_ID_FIELD_NUMBER: _ClassVar[int]
         READY_FIELD_NUMBER: _ClassVar[int]
         DELAYED_FIELD_NUMBER: _ClassVar[int]
         IN_FLIGHT_FIELD_NUMBER: _ClassVar[int]
+        READY_UNKNOWN_FIELD_NUMBER: _ClassVar[int]
+        DELAYED_UNKNOWN_FIELD_NUMBER: _ClassVar[int]
+        STOP_REASON_FIELD_NUMBER: _ClassVar[int]
+        RUNNING_FIELD_NUMBER: _ClassVar[int]
         group_id: int
         ready: int
         delayed: int
         in_flight: int
-        def __init__(self, group_id: _Optional[int] = ..., ready: _Optional[int] = ..., delayed: _Optional[int] = ..., in_flight: _Optional[int] = ...) -> None: ...
+        ready_unknown: bool
+        delayed_unknown: bool
+        stop_reason: str
+        running: _containers.RepeatedCompositeFieldContainer[Figures.RunningJob]
+        def __init__(self, group_id: _Optional[int] = ..., ready: _Optional[int] = ..., delayed: _Optional[int] = ..., in_flight: _Optional[int] = ..., ready_unknown: bool = ..., delayed_unknown: bool = ..., stop_reason: _Optional[str] = ..., running: _Optional[_Iterable[_Union[Figures.RunningJob, _Mapping]]] = ...) -> None: ...
+    class RunningJob(_message.Message):
+        __slots__ = ("topic", "partition", "offset", "member", "held_ms")
+        TOPIC_FIELD_NUMBER: _ClassVar[int]
+        PARTITION_FIELD_NUMBER: _ClassVar[int]
+        OFFSET_FIELD_NUMBER: _ClassVar[int]
+        MEMBER_FIELD_NUMBER: _ClassVar[int]
+        HELD_MS_FIELD_NUMBER: _ClassVar[int]
+        topic: str
+        partition: int
+        offset: int
+        member: str
+        held_ms: int
+        def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., member: _Optional[str] = ..., held_ms: _Optional[int] = ...) -> None: ...
     class RecordsOutEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1786,12 +1807,14 @@ class InspectQueueRequest(_message.Message):
     def __init__(self, group: _Optional[str] = ..., max_records: _Optional[int] = ...) -> None: ...
 
 class InspectQueueResponse(_message.Message):
-    __slots__ = ("partitions", "token")
+    __slots__ = ("partitions", "token", "awaits_worker")
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
+    AWAITS_WORKER_FIELD_NUMBER: _ClassVar[int]
     partitions: _containers.RepeatedCompositeFieldContainer[QueuePartition]
     token: bytes
-    def __init__(self, partitions: _Optional[_Iterable[_Union[QueuePartition, _Mapping]]] = ..., token: _Optional[bytes] = ...) -> None: ...
+    awaits_worker: bool
+    def __init__(self, partitions: _Optional[_Iterable[_Union[QueuePartition, _Mapping]]] = ..., token: _Optional[bytes] = ..., awaits_worker: bool = ...) -> None: ...
 
 class QueuePartition(_message.Message):
     __slots__ = ("topic", "partition", "ready", "delayed", "in_hand", "records")
@@ -1836,21 +1859,25 @@ class GroupChange(_message.Message):
     def __init__(self, token: _Optional[bytes] = ...) -> None: ...
 
 class DescribeGroupRequest(_message.Message):
-    __slots__ = ("group", "topics", "consistency", "after", "require_current")
+    __slots__ = ("group", "topics", "consistency", "after", "require_current", "with_jobs", "with_redriven")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
+    WITH_JOBS_FIELD_NUMBER: _ClassVar[int]
+    WITH_REDRIVEN_FIELD_NUMBER: _ClassVar[int]
     group: str
     topics: _containers.RepeatedScalarFieldContainer[str]
     consistency: Consistency
     after: _containers.RepeatedScalarFieldContainer[bytes]
     require_current: bool
-    def __init__(self, group: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
+    with_jobs: bool
+    with_redriven: bool
+    def __init__(self, group: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ..., with_jobs: bool = ..., with_redriven: bool = ...) -> None: ...
 
 class DescribeGroupResponse(_message.Message):
-    __slots__ = ("name", "group_id", "settings", "generation", "members", "partitions", "events", "token", "kind", "dead_letters", "given_up", "unsubscribed_delayed")
+    __slots__ = ("name", "group_id", "settings", "generation", "members", "partitions", "events", "token", "kind", "dead_letters", "given_up", "unsubscribed_delayed", "jobs", "redriven")
     NAME_FIELD_NUMBER: _ClassVar[int]
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
@@ -1863,6 +1890,8 @@ class DescribeGroupResponse(_message.Message):
     DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
     GIVEN_UP_FIELD_NUMBER: _ClassVar[int]
     UNSUBSCRIBED_DELAYED_FIELD_NUMBER: _ClassVar[int]
+    JOBS_FIELD_NUMBER: _ClassVar[int]
+    REDRIVEN_FIELD_NUMBER: _ClassVar[int]
     name: str
     group_id: int
     settings: _entry_pb2.GroupSettings
@@ -1875,17 +1904,21 @@ class DescribeGroupResponse(_message.Message):
     dead_letters: str
     given_up: _containers.RepeatedCompositeFieldContainer[GivenUpRecords]
     unsubscribed_delayed: int
-    def __init__(self, name: _Optional[str] = ..., group_id: _Optional[int] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ..., generation: _Optional[int] = ..., members: _Optional[_Iterable[_Union[_entry_pb2.GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., events: _Optional[_Iterable[_Union[GroupHappening, _Mapping]]] = ..., token: _Optional[bytes] = ..., kind: _Optional[_Union[_entry_pb2.GroupKind, str]] = ..., dead_letters: _Optional[str] = ..., given_up: _Optional[_Iterable[_Union[GivenUpRecords, _Mapping]]] = ..., unsubscribed_delayed: _Optional[int] = ...) -> None: ...
+    jobs: Figures.Queue
+    redriven: _containers.RepeatedCompositeFieldContainer[JobRange]
+    def __init__(self, name: _Optional[str] = ..., group_id: _Optional[int] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ..., generation: _Optional[int] = ..., members: _Optional[_Iterable[_Union[_entry_pb2.GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., events: _Optional[_Iterable[_Union[GroupHappening, _Mapping]]] = ..., token: _Optional[bytes] = ..., kind: _Optional[_Union[_entry_pb2.GroupKind, str]] = ..., dead_letters: _Optional[str] = ..., given_up: _Optional[_Iterable[_Union[GivenUpRecords, _Mapping]]] = ..., unsubscribed_delayed: _Optional[int] = ..., jobs: _Optional[_Union[Figures.Queue, _Mapping]] = ..., redriven: _Optional[_Iterable[_Union[JobRange, _Mapping]]] = ...) -> None: ...
 
 class GivenUpRecords(_message.Message):
-    __slots__ = ("topic", "dead", "expired")
+    __slots__ = ("topic", "dead", "expired", "redriven")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     DEAD_FIELD_NUMBER: _ClassVar[int]
     EXPIRED_FIELD_NUMBER: _ClassVar[int]
+    REDRIVEN_FIELD_NUMBER: _ClassVar[int]
     topic: str
     dead: int
     expired: int
-    def __init__(self, topic: _Optional[str] = ..., dead: _Optional[int] = ..., expired: _Optional[int] = ...) -> None: ...
+    redriven: int
+    def __init__(self, topic: _Optional[str] = ..., dead: _Optional[int] = ..., expired: _Optional[int] = ..., redriven: _Optional[int] = ...) -> None: ...
 
 class GroupPartition(_message.Message):
     __slots__ = ("topic", "partition", "offset", "start", "end", "commit_ms", "member_id", "granted_at", "metadata", "stopped_at", "next_member_id", "done", "failed", "stuck", "waiting_since_ms", "timers", "reopened")

@@ -306,6 +306,15 @@ groups:
       summary: Queue {{ $labels.group }} has dead-lettered or expired jobs
       description: '{{ $value | humanize }} jobs used all their attempts or expired in the last 15 minutes.'
       runbook: docs/reference/runbooks.md#quorumlogjobsgivenup
+  - alert: QuorumlogQueueStopped
+    expr: max by (cluster, group) (quorumlog_queue_stopped) > 0
+    for: 2m
+    labels:
+      severity: warning
+    annotations:
+      summary: Queue {{ $labels.group }} has stopped delivering jobs
+      description: The circuit breaker, an internal limit or a fault keeps its jobs from the workers.
+      runbook: docs/reference/runbooks.md#quorumlogqueuestopped
   - alert: QuorumlogCleanerFails
     expr: |-
       sum by (cluster) (increase(quorumlog_cleaner_failures_total[1h])) > 5

@@ -290,6 +290,15 @@ tests:
       - {eval_time: 4m, expr: *firing}
       - {eval_time: 6m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogJobsGivenUp", cluster="orders", group="mail"}', value: 1}]}
       - {eval_time: 21m, expr: *firing}
+  - name: QuorumlogQueueStopped
+    interval: 1m
+    input_series:
+      - {series: 'quorumlog_queue_stopped{cluster="orders", instance="n1", group="mail"}', values: '0x4 1x5 0x10'}
+      - {series: 'quorumlog_queue_stopped{cluster="orders", instance="n1", group="other"}', values: '0x4 1 0x15'}
+    promql_expr_test:
+      - {eval_time: 6m, expr: *firing}
+      - {eval_time: 8m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogQueueStopped", cluster="orders", group="mail"}', value: 1}]}
+      - {eval_time: 13m, expr: *firing}
   - name: QuorumlogCleanerFails
     interval: 1m
     input_series:

@@ -10,7 +10,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.reserved_topics import partitions_without_lag
+from quorumlog.node.base.reserved_topics import partitions_without_lag, queue_id_of
 from quorumlog.node.base.yield_budget import paced
 from quorumlog.node.http import query
 from quorumlog.node.http.app import Handler
@@ -19,9 +19,11 @@ from quorumlog.node.http.viewers import UNAUTHENTICATED_CALLER, HttpCall
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import Caller
+from quorumlog.node.service.group.queue.inspection import counts_of
 from quorumlog.node.service.services import Services
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.delays import PREFIX
+from quorumlog.proto.delays import topic_of
+from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
 # Limits per group. The topics and partitions with the highest lag are shown.
@@ -100,11 +102,26 @@ class GroupViews:
             "events": [
                 {field: getattr(each, field) for field in ("time_ms", "kind", "member", "topic", "reason")}
                 for each in reversed(described.events)
-                if not each.topic or (viewer.sees(each.topic) and not each.topic.startswith(PREFIX))
+                if not each.topic or (viewer.sees(each.topic) and each.topic != topic_of(group.group_id))
             ],
             "history": self._history.of_group(group.group_id),
         }
+        if group.kind == entry_pb2.GROUP_QUEUE:
+            details["running"] = self._running(group, viewer.calling(Method.INSPECT_QUEUE))
+            details["redriven"] = [
+                [each.partition, each.first, each.first + each.count]
+                for each in (self._queues.redriven(group) if details["dead_letters"] else ())
+            ]
         return JSONResponse(summary | details)
+
+    def _running(self, group: Group, viewer: Caller) -> list[Json]:
+        """List the jobs that workers have had longest, if the viewer may inspect them."""
+        totals = self._queues.with_running(group) or self._history.peers.queues.get(group.group_id)
+        return [
+            {field: getattr(each, field) for field in ("topic", "partition", "offset", "member", "held_ms")}
+            for each in (totals.running if totals is not None and viewer.sees_group(group.name) else ())
+            if not each.topic or viewer.sees(each.topic)
+        ]
 
     async def _describe(self, name: str, topic: str, viewer: Caller) -> service_pb2.DescribeGroupResponse:
         """Describe a group, listing only `topic`'s partitions; listing all could block the event loop."""
@@ -118,7 +135,7 @@ class GroupViews:
         topics: list[Json] = []
         async for topic, lags in lags_of(self._machine, group):
             lag += sum(lags)
-            if topic.name.startswith(PREFIX):
+            if queue_id_of(topic) is not None:
                 continue
             ownership = group.topics[topic.topic_id]
             partitions += len(lags)
@@ -139,13 +156,16 @@ class GroupViews:
         if group.kind == entry_pb2.GROUP_QUEUE:
             totals = self._queues.totals(group) or self._history.peers.queues.get(group.group_id)
             summary["queue"] = {
-                "dead": sum(each.dead for each in group.topics.values()),
+                "dead": max(0, sum(each.dead - each.redriven for each in group.topics.values())),
                 "expired": sum(each.expired for each in group.topics.values()),
-                **(totals._asdict() if totals is not None else {}),
+                **(counts_of(totals) if totals is not None else {}),
                 **({} if partitions else {"ready": None}),  # only a worker names the queue's topics
+                "stop_reason": "" if totals is None else totals.stop_reason,
                 "paused": bool(group.settings.paused_for_ms),
                 "pause_reason": group.settings.pause_reason,
             }
+            if totals is not None and totals.stop_reason:
+                summary["state"] = "stopped"
         return summary
 
     def _state(self, group: Group, *, is_moving: bool) -> str:
@@ -161,7 +181,7 @@ class GroupViews:
 
 def _partition(each: service_pb2.GroupPartition, labels: Mapping[int, str], is_kafka: bool) -> Json:
     offset = each.offset if each.HasField("offset") else None
-    lag = max(0, each.end - max(each.start, offset or 0) - each.done)
+    lag = max(0, each.end - max(each.start, offset or 0) - each.done) + each.reopened
     return {
         "topic": each.topic,
         "partition": each.partition,

@@ -237,8 +237,15 @@ BY_SUBJECT: Final[Mapping[str, tuple[Definition, ...]]] = {
             "queue_records",
             "gauge",
             ("group", "state"),
-            "Unfinished jobs that are `ready`, `delayed` or `in_flight`. Leader only. `ready` is absent "
-            "before the first worker.",
+            "Unfinished jobs that are `ready`, `delayed` or `in_flight`. `delayed` jobs were sent with a "
+            "delay or wait for a retry, and are not due. Leader only. Absent if unknown, as before the first "
+            "worker.",
+        ),
+        Definition(
+            "queue_stopped",
+            "gauge",
+            ("group",),
+            "1 while the circuit breaker, an internal limit or a fault keeps jobs from workers. Leader only.",
         ),
         Definition("kafka_open_transactions", "gauge", (), "Kafka transactions that are open."),
         Definition(
@@ -257,7 +264,8 @@ BY_SUBJECT: Final[Mapping[str, tuple[Definition, ...]]] = {
             "queue_given_up_total",
             "counter",
             ("group", "reason"),
-            "Jobs abandoned since the queue was created. `dead`: out of attempts or rejected by a worker, "
+            "Jobs abandoned since the queue was created, even if they were redriven later. "
+            "`dead`: out of attempts or rejected by a worker, "
             "and sent to the dead-letter topic if there is one. `expired`: past their deadline. Replicated.",
         ),
         Definition(

@@ -19,6 +19,7 @@ from prometheus_client import ProcessCollector, generate_latest
 from prometheus_client.core import Metric
 from prometheus_client.registry import Collector
 
+from quorumlog.node.base.reserved_topics import queue_id_of
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.observe.families import Labels, counter, gauge, histogram
 from quorumlog.node.observe.work_metrics import WorkMetrics
@@ -208,7 +209,11 @@ class Metrics:
         yield gauge("topics", [({}, len(everything))])
         partitions = sum(len(topic.partitions) for topic in everything)
         yield gauge("partitions", [({}, partitions)])
-        seen = [topic for topic in self._machine.topics.by_name() if caller.sees(topic.name)]
+        seen = [
+            topic
+            for topic in self._machine.topics.by_name()
+            if caller.sees(topic.name) and queue_id_of(topic) is None
+        ]
         shown = _bounded(seen)
         yield gauge("metrics_omitted_topics", [({}, len(seen) - len(shown))])
         labelled = [({"topic": topic.name}, topic) for topic in shown]

@@ -11,7 +11,7 @@ from typing import Final
 
 from prometheus_client.core import Metric
 
-from quorumlog.node.base.reserved_topics import has_topics, lag_work_us, partitions_without_lag
+from quorumlog.node.base.reserved_topics import lag_work_us, partitions_without_lag, queue_id_of, visible_lag
 from quorumlog.node.base.yield_budget import sliced
 from quorumlog.node.machine.capacity import tables
 from quorumlog.node.machine.group.group import Group
@@ -19,9 +19,10 @@ from quorumlog.node.observe.families import Labels, counter, gauge
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import Caller
 from quorumlog.node.service.authorization import sees_all_topics
+from quorumlog.node.service.group.queue.inspection import counts_of
 from quorumlog.node.service.services import Services
 from quorumlog.proto import entry_pb2
-from quorumlog.proto.delays import PREFIX
+from quorumlog.proto.delays import DUE_JOBS
 from quorumlog.raft.base.pace import LoopPace
 
 GROUPS_MAX: Final = 1_000
@@ -47,14 +48,20 @@ class WorkMetrics:
         shown = _bounded(seen)
         lags: list[tuple[Labels, float]] = []
         states: list[tuple[Labels, float]] = []
+        stopped: list[tuple[Labels, float]] = []
         for group in shown:
             lags += self._lags(group, caller)
-            states += self._jobs(group)
+            if (totals := self._queues.totals(group)) is not None:
+                for state, count in counts_of(totals).items():
+                    if count is not None:
+                        states.append(({"group": group.name, "state": state}, count))
+                stopped.append(({"group": group.name}, bool(totals.stop_reason)))
             await pace.spend(lag_work_us(group))
         return [
             *self._about_groups(shown, len(seen)),
             gauge("group_lag_records", lags),
             gauge("queue_records", states),
+            gauge("queue_stopped", stopped),
             *self._about_queues([group for group in shown if group.kind == entry_pb2.GROUP_QUEUE]),
             *self._about_transactions(),
             *self._about_the_cleaner(),
@@ -75,18 +82,12 @@ class WorkMetrics:
         yield gauge("state_table_limit", [(at, each.limit) for at, each in rows])
 
     def _lags(self, group: Group, caller: Caller) -> Iterator[tuple[Labels, float]]:
-        for topic_id in group.topics:
-            topic = self._machine.topics.with_id(topic_id)
-            if topic is not None and (topic.name.startswith(PREFIX) or caller.sees(topic.name)):
-                lag = sum(group.lag(topic))
-                if lag or not partitions_without_lag(group, topic):
-                    yield {"group": group.name, "topic": topic.name}, lag
-
-    def _jobs(self, group: Group) -> Iterator[tuple[Labels, float]]:
-        totals = self._queues.totals(group)
-        for state, count in totals._asdict().items() if totals is not None else ():
-            if state != "ready" or has_topics(group, self._machine.topics):
-                yield {"group": group.name, "state": state}, count
+        for topic in filter(None, map(self._machine.topics.with_id, group.topics)):
+            is_hidden = queue_id_of(topic) is not None
+            if is_hidden or caller.sees(topic.name):
+                lag = sum(visible_lag(group, topic))
+                if lag or not (is_hidden or partitions_without_lag(group, topic)):
+                    yield {"group": group.name, "topic": DUE_JOBS if is_hidden else topic.name}, lag
 
     def _about_groups(self, shown: list[Group], seen: int) -> Iterator[Metric]:
         labelled = [({"group": group.name}, group) for group in shown]

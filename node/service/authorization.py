@@ -40,17 +40,16 @@ def require_topic(caller: Caller, machine: LogMachine, topic: str) -> None:
     if int(number) >> STAMP_BITS > machine.applied_index:
         raise Refusal(
             Reason.NOT_CAUGHT_UP,
-            f"topic {topic} stores a queue's delayed jobs, but this node has not yet "
-            "replicated the creation of that queue; retry",
+            "this node has not yet replicated the creation of the delayed job's queue; retry",
         )
     group = machine.groups.find(int(number))
     if isinstance(group, Refused):  # the sender has to find the queue of that name again
         raise Refusal(
             Reason.UNKNOWN_TOPIC,
-            f"topic {topic} stored the delayed jobs of a queue that was deleted",
+            "the queue of the delayed job was deleted",
             topic=topic,
         )
-    with hiding_names(topic):
+    with hiding_names("the queue of the delayed job"):
         caller.require_group(group.name)
     require_queue_topics(caller, machine, group)
 

@@ -2305,7 +2305,8 @@ class Client(Surface):
     ) -> list[QueuedRecord]:
         """Return a queue's "ready", "delayed", "in_flight" or "dead" jobs without consuming them.
 
-        `max_records` is at most 1,000. Raises UnknownGroup, or InvalidRequest if the group is not a queue.
+        `max_records` is at most 1,000. "dead" omits jobs that were redriven. Raises UnknownGroup, or
+        InvalidRequest if the group is not a queue, or its waiting jobs are unknown before its first worker.
         """
         return self._thread.run(
             self._client.peek_group(name, which, max_records=max_records), _read(self._client)

@@ -15,7 +15,6 @@ from quorumlog.node.http.history.events import Events
 from quorumlog.node.http.history.series import Series
 from quorumlog.node.machine.topics import Topic, Topics
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.service.group.queue.inspection import QueueTotals
 from quorumlog.proto import service_pb2
 from quorumlog.raft.base.histogram import Histogram
 from quorumlog.raft.base.status import Role
@@ -118,7 +117,7 @@ class PeerSampler:
     def __init__(self, topics: Topics, ask: AskPeers) -> None:
         self.records_out = Counter[int]()
         self.bytes_out = Counter[int]()
-        self.queues: dict[int, QueueTotals] = {}  # by group id
+        self.queues: dict[int, service_pb2.Figures.Queue] = {}  # by group id
         self._topics = topics
         self._ask = ask
         self._last: Mapping[str, service_pb2.Figures] = {}  # by node id
@@ -129,11 +128,7 @@ class PeerSampler:
             old, new = before[node_id], self._last[node_id]
             self._add(self.records_out, old.records_out, new.records_out)
             self._add(self.bytes_out, old.bytes_out, new.bytes_out)
-        self.queues = {
-            each.group_id: QueueTotals(each.ready, each.delayed, each.in_flight)
-            for figures in self._last.values()
-            for each in figures.queues
-        }
+        self.queues = {each.group_id: each for figures in self._last.values() for each in figures.queues}
 
     def _add(self, total: Counter[int], old: Mapping[int, int], new: Mapping[int, int]) -> None:
         for topic_id, count in new.items():

@@ -1,13 +1,13 @@
 // Consumer groups and queues: the list, and one of them.
 
-import { get } from "./api.js";
+import { Refusal, get, topicPath } from "./api.js";
 import { charts } from "./chart.js";
 import { make, update } from "./dom.js";
 import { eventList } from "./events.js";
 import { brief, count, date, span } from "./format.js";
 import { command, empty, figures, heading, link, listView, pill, table, topicLink } from "./parts.js";
 
-const state = (group) => pill(group.state, { paused: "warn", rebalancing: "warn", stable: "good" }[group.state]);
+const state = (group) => pill(group.state, { stopped: "warn", paused: "warn", rebalancing: "warn", stable: "good" }[group.state]);
 
 /** A Kafka group has no lag where it has not committed, and no group has topics before its first consumer. */
 function lagOf({ lag, partitions, partitions_without_lag }) {
@@ -39,6 +39,18 @@ const MEMBERS = [
   { title: "Host", look: "text.wide", cell: (each) => each.host },
   { title: "Joined", cell: (each) => date(each.joined_ms) },
 ];
+const recordLink = ({ topic, partition, offset }) => link({ topic, partition, offset, order: "oldest" }, `${topic} / ${partition} at ${offset}`);
+const RUNNING = [
+  { title: "Job", look: "text", cell: (each) => each.topic ? recordLink(each) : "–" },
+  { title: "Worker", look: "text", cell: (each) => each.member },
+  { title: "For", cell: (each) => span(each.held_ms) },
+];
+const DEAD = [
+  { title: "Dead letter", look: "text", cell: recordLink },
+  { title: "Key", look: "text.wide", cell: ({ key }) => key?.text ?? key?.hex ?? "–" },
+  { title: "Reason", look: "text", cell: (each) => each.dead_reason ?? "–" },
+];
+const DEAD_MAX = 10;
 const JOBS = { ready: "Ready", in_flight: "In flight", delayed: "Delayed", dead: "Dead letters", expired: "Expired" };
 
 export const groupsView = (at, refreshNow) => listView("groups", "Groups and queues", GROUP_COLUMNS, at, refreshNow);
@@ -48,13 +60,28 @@ function summary(group) {
   const jobs = (name) => queue[name] === null ? "unknown" : name in queue ? brief(queue[name]) : "–";
   const rest = !queue ? [["Partitions", count(partitions)]] : Object.entries(JOBS).map(([name, title]) => [title, jobs(name)]);
   return [
-    queue?.paused && make("div.notice.warn", "This queue is paused", queue.pause_reason && `: ${queue.pause_reason}`),
+    queue?.stop_reason && make("div.notice.warn", `This queue has stopped: ${queue.stop_reason}`),
+    queue?.paused && !queue.stop_reason && make("div.notice.warn", "This queue is paused", queue.pause_reason && `: ${queue.pause_reason}`),
     figures([["Kind", group.kind], ["State", state(group)], ["Lag", lagOf(group)], ["Members", count(members)], ...rest]),
     queue && make("p.dim",
-      !partitions && "Ready jobs are counted once the first worker has joined and named the queue's topics. ",
+      !partitions && "Waiting jobs are counted once the first worker has joined and named the queue's topics. ",
       dead_letters && ["Dead letters go to ", topicLink(dead_letters), ". "],
       !("delayed" in queue) && "The leader has not reported how many jobs are ready, in flight or delayed."),
   ];
+}
+
+/** The newest dead letters that were not redriven. They are records, which not every viewer may read. */
+async function deadLetters({ name, queue, dead_letters: topic, redriven }) {
+  if (!queue?.dead || !topic) return null;
+  const isRedriven = ({ partition, offset }) => redriven.some(([number, first, end]) => number === partition && first <= offset && offset < end);
+  try {
+    const { records } = await get(topicPath(topic) + "/records", { header: `quorumlog-dead-group=${name}` });
+    const rows = records.filter((each) => !isRedriven(each)).slice(0, DEAD_MAX).map((each) => ({ ...each, topic }));
+    return rows.length > 0 && [heading("Dead letters", "newest first"), table(DEAD, rows)];
+  } catch (error) {
+    if (!(error instanceof Refusal)) throw error;
+    return [heading("Dead letters"), empty(`They cannot be shown: ${error.message}`)];
+  }
 }
 
 /** A seek would also repeat every job that has succeeded. */
@@ -75,6 +102,7 @@ export function groupView({ group: name }) {
     element: make("div", make("h1", link({ groups: true }, "Groups"), " / ", name), top, history.element, rest),
     async refresh() {
       const group = await get("group", { name });
+      const dead = await deadLetters(group);
       const shown = group.positions.length;
       update(top, summary(group));
       history.element.hidden = lagOf(group) === "unknown";
@@ -82,6 +110,8 @@ export function groupView({ group: name }) {
       update(rest,
         heading("Partitions", (shown < group.partitions ? `${shown} of ${count(group.partitions)}, ` : "") + "highest lag first"),
         shown ? table(POSITIONS, group.positions) : empty("No partitions to show."),
+        group.running?.length > 0 && [heading("Jobs in flight", "longest first"), table(RUNNING, group.running)],
+        dead,
         heading("Members"),
         group.consumers.length ? table(MEMBERS, group.consumers) : empty("No consumer is connected."),
         suggestion(group, name),

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import ENCODING_KAFKA, Record
+from quorumlog.proto.dead_letters import REASON_HEADER
 from quorumlog.proto.kafka import compression, records
 
 FULL_VALUE_BYTES: Final = 1024 * 1024
@@ -24,8 +25,10 @@ Json = dict[str, Any]
 
 
 def record_preview(partition: int, offset: int, record: Record) -> Json:
-    """Return a record with its key, value and headers truncated."""
+    """Return a record with its key, value and headers truncated. A dead letter also has its reason."""
+    reason = next((value for name, value in reversed(record.headers) if name == REASON_HEADER), None)
     return {
+        **({} if reason is None else {"dead_reason": reason[:_VALUE_BYTES].decode(errors="replace")}),
         "partition": partition,
         "offset": offset,
         "time_ms": record.timestamp_ms,

@@ -105,7 +105,7 @@ class JobMoves(Part):
             self._begin(group, topic, context)
             return JobsMoved()
         ownership = group.topics[move.topic_id]
-        ownership.dead -= min(ownership.dead, move.redriven)
+        ownership.redriven += move.redriven
         if lanes is not None and ownership.timers is None:
             ownership.timers = Timers()
         for each in move.partitions:

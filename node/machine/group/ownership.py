@@ -36,6 +36,7 @@ class Ownership:
         "gap_starts",
         "leader_epochs",
         "metadata",
+        "redriven",
         "settled",
         "stopped_at",
         "timers",
@@ -59,6 +60,7 @@ class Ownership:
         self.settled: dict[int, Settled] = {}  # of a queue, by partition; empty ones are left out
         self.dead = 0  # a queue's records that were given up
         self.expired = 0
+        self.redriven = 0  # `dead` still has them, because a metric's counter must not fall
         self.timers: Timers | None = None  # of a queue, from its first timer on
 
     def __len__(self) -> int:
@@ -158,7 +160,7 @@ class Ownership:
         copied.leader_epochs = self.leader_epochs[:]
         copied.assignment_epochs = self.assignment_epochs[:]
         copied.gap_starts = self.gap_starts[:]
-        copied.dead, copied.expired = self.dead, self.expired
+        copied.dead, copied.expired, copied.redriven = self.dead, self.expired, self.redriven
         copied.timers = self.timers and self.timers.copy()
         return copied
 
@@ -177,6 +179,7 @@ class Ownership:
             assignment_epochs=self.assignment_epochs.tolist(),
             gap_starts=self.gap_starts.tolist(),
             dead=self.dead,
+            redriven=self.redriven,
             expired=self.expired,
             timers=None if self.timers is None else self.timers.to_state(),
             **columns,
@@ -196,6 +199,6 @@ class Ownership:
         made.leader_epochs = array("I", state.leader_epochs)
         made.assignment_epochs = array("I", state.assignment_epochs)
         made.gap_starts = array("Q", state.gap_starts)
-        made.dead, made.expired = state.dead, state.expired
+        made.dead, made.expired, made.redriven = state.dead, state.expired, state.redriven
         made.timers = Timers.of(state.timers) if state.HasField("timers") else None
         return made

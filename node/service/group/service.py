@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
 from functools import cache, partial
 from typing import Any, Final
 
@@ -18,6 +19,7 @@ from quorumlog.node.base.reserved_topics import (
 from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.history import Event, lost_count
 from quorumlog.node.machine.group.job_acks import JOB_EVENTS
 from quorumlog.node.machine.group.ownership import NO_ONE, Ownership
 from quorumlog.node.machine.part import STAMP_BITS
@@ -27,15 +29,18 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import WAIT_S
 from quorumlog.node.requests.call import Call, Caller, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.authorization import hiding_names, require_queue_topics, sees_topic
+from quorumlog.node.service.group.queue.inspection import QueueInspection
 from quorumlog.node.service.group.requests import group_named, offsets_of, require_dead_letters, settings_of
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import MAX_ATTEMPTS, SOUGHT
 from quorumlog.proto.reason import Reason
+from quorumlog.raft.base.errors import RaftError
 from quorumlog.storage.errors import Corrupt, NotReplicated
 
 _OFFSETS_MAX: Final = 10_000  # per request
 _SEEK_ATTEMPTS: Final = 5  # one is repeated only if a commit or a rebalance overtakes it
+_LEADER_WAIT_S: Final = 0.5  # a description must not fail without a leader
 _OFFSET_US: Final = 3  # to look up the topic of an offset
 _DESCRIBE_US: Final = 10  # for a partition
 
@@ -45,10 +50,11 @@ pb = service_pb2
 class GroupService:
     """Serves group requests. The leader makes changes; any node serves reads from its own state."""
 
-    def __init__(self, raft_group: RaftGroup, router: WriteRouter) -> None:
+    def __init__(self, raft_group: RaftGroup, router: WriteRouter, queues: QueueInspection) -> None:
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._router = router
+        self._queues = queues
 
     @handles(Method.COMMIT_OFFSETS)
     async def commit(self, raw: bytes, call: Call) -> bytes:
@@ -148,9 +154,11 @@ class GroupService:
             unsubscribed_delayed=unsubscribed_jobs(group, self._machine.topics)[1],
         )
         for topic_id, ownership in group.topics.items():
-            if ownership.dead or ownership.expired:
+            if ownership.dead or ownership.expired or ownership.redriven:
                 name = self._name_of(topic_id)
-                response.given_up.add(topic=name, dead=ownership.dead, expired=ownership.expired)
+                response.given_up.add(
+                    topic=name, dead=ownership.dead, expired=ownership.expired, redriven=ownership.redriven
+                )
         for member in group.members.values():
             described = member.to_state()
             # The uuid would allow impersonating this member, and the others can name hidden topics.
@@ -171,6 +179,10 @@ class GroupService:
                 if each.HasField("offset") or not group.is_kafka:  # as Group.lag
                     each.waiting_since_ms = await self._appended_ms(topic, each)
                 await budget.spend(_DESCRIBE_US)
+        if request.with_redriven:
+            response.redriven.extend(self._queues.redriven(group))
+        if request.with_jobs and group.kind == entry_pb2.GROUP_QUEUE:
+            response.jobs.CopyFrom(await self._jobs(group, call))
         _hide_topics(response, call.caller)
         _hide_job_errors(response, call.caller)
         return response.SerializeToString()
@@ -201,6 +213,31 @@ class GroupService:
 
     # Internal.
 
+    async def _jobs(self, group: Group, call: Call) -> service_pb2.Figures.Queue:
+        """Return the leader's figures of a queue, or empty ones if it does not respond in time."""
+
+        async def apply(_left_s: float) -> bytes:
+            if (totals := self._queues.totals(group)) is None:
+                raise Refusal(Reason.NO_LEADER, "the new leader is not ready yet; retry")
+            return pb.DescribeGroupResponse(jobs=totals).SerializeToString()
+
+        raw = pb.DescribeGroupRequest(group=group.name, topics=[""], with_jobs=True).SerializeToString()
+        with suppress(Refusal, RaftError, TimeoutError):
+            async with asyncio.timeout(min(_LEADER_WAIT_S, call.time_left_s(WAIT_S) / 2)):
+                answer = await self._router.submit(Method.DESCRIBE_GROUP, raw, call, apply)
+            return pb.DescribeGroupResponse.FromString(answer).jobs
+        return pb.Figures.Queue()
+
+    def _repeats_hidden_jobs(self, group: Group, wanted: service_pb2.GroupOffset) -> bool:
+        """Return whether a seek would rewind a hidden topic, whose lanes keep a copy of each job."""
+        topic, ownership = self._machine.topics.with_id(wanted.topic_id), group.topics.get(wanted.topic_id)
+        if topic is None or ownership is None or queue_id_of(topic) != group.group_id:
+            return False
+        settled = ownership.settled.get(wanted.partition)
+        return wanted.offset < max(
+            ownership.offset(wanted.partition) or 0, settled.last_end if settled else 0
+        )
+
     async def _seek_once(self, request: service_pb2.SeekGroupRequest, left_s: float, call: Call) -> bool:
         """Try once to reset a group's offsets. Return False if the caller must try again.
 
@@ -208,6 +245,9 @@ class GroupService:
         notice it. The attempt fails if a concurrent commit or rebalance leaves an offset without that note.
         """
         offsets, group = await self._with_ids(request.offsets), self._named(request.group)
+        offsets = [each for each in offsets if not self._repeats_hidden_jobs(group, each)]
+        if not offsets:
+            return True
         mark = f"{SOUGHT}{(self._machine.applied_index + 1) << STAMP_BITS}"
         seek = entry_pb2.SeekGroup(group_id=group.group_id, topics=offsets_of(offsets))
         commits = _marking(group, offsets, mark)
@@ -261,7 +301,7 @@ class GroupService:
     def _events(self, group: Group) -> Iterator[service_pb2.GroupHappening]:
         labels = {member.member_id: member.label for member in group.members.values()}
         labels |= {event.member_id: event.reason for event in group.events if event.kind == "joined"}
-        for event in group.events:
+        for event in map(partial(_as_shown, group), group.events):
             member = labels.get(event.member_id, str(event.member_id or ""))
             yield pb.GroupHappening(
                 time_ms=event.time_ms,
@@ -301,6 +341,14 @@ class GroupService:
             return pb.GroupChange(token=token_at(self._machine, committed.index)).SerializeToString()
 
         return await self._router.submit(method, raw, call, apply)
+
+
+def _as_shown(group: Group, event: Event) -> Event:
+    """Claim no loss that only a consumer can know of: it commits records some time after it has read them."""
+    if event.kind != "skipped" or group.kind == entry_pb2.GROUP_QUEUE:
+        return event
+    reason = f"{lost_count(event)} uncommitted records were deleted; a member may have read them before"
+    return event._replace(kind="trimmed", reason=reason)
 
 
 def _marking(

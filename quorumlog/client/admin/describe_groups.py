@@ -13,7 +13,7 @@ from quorumlog.client.base.topic_partition import Offsets, TopicPartition, parse
 from quorumlog.client.consumer.group.options import start_settings
 from quorumlog.client.consumer.starts import Start, parse_start
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.delays import PREFIX, READY
+from quorumlog.proto.delays import READY, topic_of
 from quorumlog.proto.protocol import FOR_EVER_MS, HANDLER_TIMEOUT_MS, MAX_ATTEMPTS
 
 Assignor: TypeAlias = Literal["sticky", "range"]
@@ -108,17 +108,18 @@ class Group:
     kind: GroupKind = "ordered"
     queue: QueueSettings | None = None  #: None unless the group is a queue.
     stall_ms: int = 0  #: A consumer that has not polled for this long loses its partitions; 0 disables this.
+    #: A queue's due jobs that are in no partition, because they were delayed as below feature level 8.
+    unplaced_lag: int = 0
 
     @property
     def lag(self) -> int:
         """The number of unprocessed records, excluding a queue's delayed jobs."""
-        return sum(partition.lag for partition in self.partitions)
+        return sum(partition.lag for partition in self.partitions) + self.unplaced_lag
 
     @property
     def has_lag(self) -> bool:
         """False if `lag` is only a lower bound: a partition has none, or no consumer has named a topic."""
-        partitions = [each for each in self.partitions if not (self.queue and each.topic.startswith(PREFIX))]
-        return bool(partitions) and all(each.has_lag for each in partitions)
+        return bool(self.partitions) and all(each.has_lag for each in self.partitions)
 
     @property
     def offsets(self) -> dict[TopicPartition, int]:
@@ -143,13 +144,17 @@ class QueueSettings:
     weights: Mapping[str, int]
     paused_for_ms: int | None  #: 0 if the queue is not paused; None if it is paused until resumed.
     pause_reason: str
-    delayed: int  #: The number of delayed jobs that are waiting.
-    dead: int  #: The number of jobs that were dead-lettered or terminated.
+    #: The number of jobs that are not due yet: sent with a delay, or waiting for a retry. None if it is
+    #: unknown: without a leader, before the first worker, or behind a long backlog.
+    delayed: int | None
+    dead: int  #: The number of jobs that were dead-lettered or terminated, and not redriven.
     expired: int
+    stop_reason: str = ""  #: How the circuit breaker, a limit or a fault keeps jobs from workers, if it does.
 
 
 def group_of(message: service_pb2.DescribeGroupResponse) -> Group:
-    """Convert a protobuf message to a Group."""
+    """Convert a protobuf message to a Group, without a queue's hidden topic."""
+    hidden = topic_of(message.group_id)
     return Group(
         name=message.name,
         start=_start_of(message.settings),
@@ -167,7 +172,7 @@ def group_of(message: service_pb2.DescribeGroupResponse) -> Group:
                 or each.start == each.end,
             )
             for each in message.partitions
-            if not _is_lane(each.topic, each.partition)
+            if each.topic != hidden
         ),
         events=tuple(
             GroupEvent(
@@ -180,10 +185,12 @@ def group_of(message: service_pb2.DescribeGroupResponse) -> Group:
                 each.reason,
             )
             for each in message.events
+            if each.topic != hidden
         ),
         kind=kind_of(message.kind),
         queue=_queue_of(message) if message.kind == entry_pb2.GROUP_QUEUE else None,
         stall_ms=message.settings.stall_ms,
+        unplaced_lag=sum(_partition_of(each).lag for each in lanes_of(message) if each.partition == READY),
     )
 
 
@@ -196,8 +203,6 @@ def kind_of(kind: int) -> GroupKind:
 
 def _queue_of(message: service_pb2.DescribeGroupResponse) -> QueueSettings:
     settings = message.settings
-    lanes = [each for each in message.partitions if _is_lane(each.topic, each.partition)]
-    hidden = message.unsubscribed_delayed + sum(_partition_of(each).lag for each in lanes)
     return QueueSettings(
         max_attempts=settings.max_attempts or MAX_ATTEMPTS,
         dead_letters=message.dead_letters,
@@ -208,15 +213,26 @@ def _queue_of(message: service_pb2.DescribeGroupResponse) -> QueueSettings:
         weights=dict(settings.weights),
         paused_for_ms=None if settings.paused_for_ms == FOR_EVER_MS else settings.paused_for_ms,
         pause_reason=settings.pause_reason,
-        delayed=hidden + sum(each.timers for each in message.partitions),
-        dead=sum(each.dead for each in message.given_up),
+        delayed=_delayed(message),
+        dead=max(0, sum(each.dead - each.redriven for each in message.given_up)),
         expired=sum(each.expired for each in message.given_up),
+        stop_reason=message.jobs.stop_reason,
     )
 
 
-def _is_lane(topic: str, partition: int) -> bool:
-    """Return whether this is one of a queue's internal partitions in which delayed jobs wait."""
-    return topic.startswith(PREFIX) and partition != READY
+def _delayed(message: service_pb2.DescribeGroupResponse) -> int | None:
+    if message.HasField("jobs"):
+        return message.jobs.delayed if message.jobs.group_id and not message.jobs.delayed_unknown else None
+    if any(each.failed for each in message.partitions):  # a node of 0.8.0 does not say if retries are due
+        return None
+    waiting = (each for each in lanes_of(message) if each.partition != READY)
+    return message.unsubscribed_delayed + sum(_partition_of(each).lag for each in waiting)
+
+
+def lanes_of(message: service_pb2.DescribeGroupResponse) -> list[service_pb2.GroupPartition]:
+    """Return the partitions of the hidden topic in which a queue's jobs wait below feature level 8."""
+    hidden = topic_of(message.group_id)
+    return [each for each in message.partitions if each.topic == hidden]
 
 
 def changed_settings(

@@ -13,6 +13,7 @@ from quorumlog.client.admin.describe_groups import (
     changed_settings,
     group_of,
     kind_of,
+    lanes_of,
     wire_offsets,
 )
 from quorumlog.client.admin.slips import check_offset, parse_position
@@ -43,7 +44,10 @@ class AsyncGroupAdmin(Surface):
     async def describe_group(self, name: str, *, consistency: Consistency = "session") -> Group:
         """Return a group's members, offsets, lag and recent events. Raises UnknownGroup."""
         request = arguments.request(
-            service_pb2.DescribeGroupRequest, group=name, **freshness(self._connection, consistency)
+            service_pb2.DescribeGroupRequest,
+            group=name,
+            with_jobs=True,
+            **freshness(self._connection, consistency),
         )
         return group_of(await self._connection.call(request))
 
@@ -62,6 +66,9 @@ class AsyncGroupAdmin(Surface):
         """
         offsets = to if isinstance(to, Mapping) else await self.group_offsets_at(name, to, topics=topics)
         request = arguments.request(service_pb2.SeekGroupRequest, group=name, offsets=wire_offsets(offsets))
+        if not isinstance(to, Mapping) and topics is None and parse_position(to, "to") == LATEST:
+            for lane in lanes_of(await self._current(name)):  # their jobs are skipped too
+                request.offsets.add(topic=lane.topic, partition=lane.partition, offset=lane.end)
         await self._connection.write(request)
         return {parse_partition(each): offset for each, offset in offsets.items()}
 
@@ -161,7 +168,8 @@ class AsyncGroupAdmin(Surface):
     ) -> list[QueuedRecord]:
         """Return a queue's "ready", "delayed", "in_flight" or "dead" jobs without consuming them.
 
-        `max_records` is at most 1,000. Raises UnknownGroup, or InvalidRequest if the group is not a queue.
+        `max_records` is at most 1,000. "dead" omits jobs that were redriven. Raises UnknownGroup, or
+        InvalidRequest if the group is not a queue, or its waiting jobs are unknown before its first worker.
         """
         count = arguments.whole_number("max_records", max_records, 1, 1_000)
         return await QueueView(self._connection, arguments.text("name", name)).peek(which, count)

@@ -11,10 +11,12 @@ from quorumlog.client.base.records import Record
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.queue.reading import JobReader, as_sent
 from quorumlog.proto import service_pb2
-from quorumlog.proto.dead_letters import ATTEMPTS_HEADER, GROUP_HEADER
+from quorumlog.proto.dead_letters import ATTEMPTS_HEADER, GROUP_HEADER, REASON_HEADER
 from quorumlog.proto.delays import PREFIX, READY
 
 QueuePart: TypeAlias = Literal["ready", "delayed", "in_flight", "dead"]
+
+_SEARCHED = 10  # records for each wanted dead letter: the topic may have those of other queues too
 
 pb = service_pb2
 
@@ -23,10 +25,12 @@ pb = service_pb2
 class QueuedRecord:
     """An unfinished job or a dead letter, as returned by peek_group()."""
 
-    record: Record[Any, Any]
+    record: Record[Any, Any]  #: Its partition and offset are -1 if it was delayed as below feature level 8.
     attempts: int  #: The number of failed attempts.
     consumer: str  #: The worker that is processing the job; empty if there is none.
     wait_ms: int  #: The time until the next attempt, or until the worker's handler timeout.
+    held_ms: int = 0  #: How long that worker has had the job.
+    reason: str = ""  #: Why a dead letter's job has failed.
 
 
 class QueueView:
@@ -46,38 +50,60 @@ class QueueView:
             return await self._dead(count)
         request = pb.InspectQueueRequest(group=self._group, max_records=count)
         answer = await self._connection.call(request, to_leader=True)
+        if answer.awaits_worker and which != "in_flight":
+            raise errors.InvalidRequest(
+                f"the jobs of {self._group} cannot be listed: no worker has joined this queue yet",
+                hint="the first worker names the queue's topics",
+            )
         found: list[QueuedRecord] = []
         for topic, partition, queued in _chosen(answer.partitions, which):
             if len(found) == count:
                 break
             place = pb.JobRange(topic=topic, partition=partition, first=queued.offset, count=1)
             for record in await self._reader.read_all(place, answer.token):
-                found.append(QueuedRecord(as_sent(record), queued.attempts, queued.member, queued.wait_ms))
+                job = as_sent(record)
+                if job.topic != topic:  # its position in the hidden topic would name another job
+                    job = job._replace(partition=-1, offset=-1)
+                found.append(
+                    QueuedRecord(job, queued.attempts, queued.member, queued.wait_ms, queued.held_ms)
+                )
         return found
 
     async def _dead(self, count: int) -> list[QueuedRecord]:
-        """Return the newest dead letters of this queue."""
+        """Return the newest dead letters of this queue that were not redriven."""
         after = [self._connection.session]
-        described = await self._connection.call(pb.DescribeGroupRequest(group=self._group, after=after))
+        request = pb.DescribeGroupRequest(group=self._group, after=after, with_redriven=True)
+        described = await self._connection.call(request)
         if not described.dead_letters:
             return []
         topic = await self._connection.call(pb.DescribeTopicRequest(name=described.dead_letters, after=after))
         found: list[QueuedRecord] = []
         for each in topic.topic.partitions:
-            first = max(each.start_offset, each.high_watermark - 10 * count)
-            place = pb.JobRange(
-                topic=described.dead_letters,
-                partition=each.partition,
-                first=first,
-                count=each.high_watermark - first,
-            )
-            for record in await self._reader.read_all(place, topic.token):
-                about = dict(record.headers)
-                if about.get(GROUP_HEADER, b"").decode() == self._group:
-                    attempts = int(about.get(ATTEMPTS_HEADER, b"0"))
-                    found.append(QueuedRecord(record, attempts, "", 0))
-        found.sort(key=lambda each: each.record.append_time_ms)
+            redriven = [run for run in described.redriven if run.partition == each.partition]
+            for offsets in _last_open(each.start_offset, each.high_watermark, redriven, _SEARCHED * count):
+                place = pb.JobRange(
+                    topic=described.dead_letters,
+                    partition=each.partition,
+                    first=offsets[0],
+                    count=len(offsets),
+                )
+                for record in await self._reader.read_all(place, topic.token):
+                    about = dict(record.headers)
+                    if about.get(GROUP_HEADER) == self._group.encode():
+                        attempts = int(about.get(ATTEMPTS_HEADER, b"0"))
+                        reason = about.get(REASON_HEADER, b"").decode(errors="replace")
+                        found.append(QueuedRecord(record, attempts, "", 0, reason=reason))
+        found.sort(key=lambda each: (each.record.append_time_ms, each.record.offset))
         return found[-count:]
+
+
+def _last_open(start: int, end: int, done: list[service_pb2.JobRange], most: int) -> Iterator[range]:
+    """Yield the last `most` offsets from `start` to `end` that are in none of the ascending ranges `done`."""
+    for run in (*reversed(done), pb.JobRange()):
+        if offsets := range(max(start, run.first + run.count, end - most), end):
+            yield offsets
+            most -= len(offsets)
+        end = min(end, run.first)
 
 
 def _chosen(

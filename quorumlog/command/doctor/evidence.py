@@ -30,6 +30,7 @@ _PEERS_MS = 1_000
 _ROUND_TRIPS = 5  # the fastest counts
 _TEXT_BYTES = 16_384
 _LARGEST = 3
+_QUEUES_AT_ONCE = 32  # concurrent requests
 _TABLE_METRIC = re.compile(
     r'^quorumlog_state_table_(used|limit)\{table="([^"]+)"\} ([\d.e+]+)\n', re.MULTILINE
 )
@@ -61,6 +62,7 @@ async def collect(destination: Destination) -> Evidence:
         await link.close()
     former = settings.get("tiering.former_buckets", "none")
     is_scarce = any(map(is_disk_low, members))
+    has_leader = any(node.role == "leader" for node in members)
     return Evidence(
         time_ms=time.time_ns() // 1_000_000,
         version=metadata.version("quorumlog"),
@@ -73,6 +75,7 @@ async def collect(destination: Destination) -> Evidence:
         closed_ports=await _closed([each for node in nodes for each in node.kafka_addresses]),
         table_usage=await asyncio.to_thread(_table_usage, served, tls),
         largest=await _largest(destination) if is_scarce else (),
+        stopped_queues=await _stopped_queues(destination) if has_leader else (),
         bucket=settings.get("tiering.bucket", "none"),
         former_buckets=() if former == "none" else tuple(former.split(",")),
     )
@@ -112,6 +115,25 @@ async def _largest(destination: Destination) -> tuple[tuple[str, int], ...]:
     except QuorumlogError:
         return ()
     return tuple(sorted(sizes.items(), key=lambda each: -each[1])[:_LARGEST])
+
+
+async def _stopped_queues(destination: Destination) -> tuple[tuple[str, str], ...]:
+    """Return the queues that have stopped, with the reasons, as far as the caller may describe them."""
+    stopped: dict[str, str] = {}
+    turns = asyncio.Semaphore(_QUEUES_AT_ONCE)
+
+    async def examine(name: str) -> None:
+        with suppress(QuorumlogError):
+            async with turns:
+                queue = (await client.describe_group(name)).queue
+            if queue is not None and queue.stop_reason:
+                stopped[name] = queue.stop_reason
+
+    with suppress(QuorumlogError, TimeoutError):
+        async with destination.client() as client, asyncio.timeout(_ANSWER_S):
+            groups = sorted(await client.list_groups(), key=lambda each: -each.lag)  # in case time runs out
+            await asyncio.gather(*(examine(each.name) for each in groups if each.kind == "queue"))
+    return tuple(sorted(stopped.items()))
 
 
 async def _probe_external(link: Link, nodes: Sequence[NodeStatus], given: list[str]) -> list[Probe]:

@@ -353,6 +353,14 @@ sum by (cluster, group) (
         "{{ $value | humanize }} jobs used all their attempts or expired in the last 15 minutes.",
     ),
     Alert(
+        "QuorumlogQueueStopped",
+        "warning",
+        "max by (cluster, group) (quorumlog_queue_stopped) > 0",
+        "2m",
+        "Queue {{ $labels.group }} has stopped delivering jobs",
+        "The circuit breaker, an internal limit or a fault keeps its jobs from the workers.",
+    ),
+    Alert(
         "QuorumlogCleanerFails",
         "warning",
         """\

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 import click
 
 from quorumlog.command.group.offsets import export, seek
-from quorumlog.command.group.queue import describe_queue, pause, peek, redrive, resume
+from quorumlog.command.group.queue import cancel, describe_queue, pause, peek, redrive, resume
 from quorumlog.command.shell.common_options import CONFIRMATION, CONNECTION, CONSISTENCY, OUTPUT
 from quorumlog.command.shell.completions import complete_groups, complete_topics
 from quorumlog.command.shell.confirmation import declined
@@ -28,7 +28,7 @@ from quorumlog.command.terminal.output import (
     print_structured,
     print_table,
 )
-from quorumlog.proto.delays import PREFIX
+from quorumlog.proto.delays import DUE_JOBS
 from quorumlog.proto.units import exact_duration
 
 if TYPE_CHECKING:
@@ -84,8 +84,7 @@ async def _list_row(client: AsyncClient, summary: GroupSummary, options: Options
         group = await client.describe_group(name, consistency=options.consistency)
     except (PermissionDenied, UnknownGroup):
         return [name, kind, "-", summary.members, summary.partitions, _lag_cell(summary)]
-    partitions = sum(not each.topic.startswith(PREFIX) for each in group.partitions)
-    return [name, kind, _state(group), len(group.members), partitions, _lag_cell(group)]
+    return [name, kind, _state(group), len(group.members), len(group.partitions), _lag_cell(group)]
 
 
 @command("describe", "", OUTPUT, CONSISTENCY, CONNECTION, example="quorumlog group describe billing")
@@ -139,7 +138,6 @@ async def explain(options: Options) -> int:
     rows = [
         [_time(event.time_ms), event.kind, event.member, _places(event), event.reason]
         for event in group.events
-        if not event.topic.startswith(PREFIX)
     ]
     print_table(["TIME", "EVENT", "MEMBER", "PARTITIONS", "REASON"], rows)
     for line in _waits(group):
@@ -352,21 +350,29 @@ def _lags(group: ConsumerGroup, now_ms: int) -> Iterator[dict[str, Any]]:
             "seconds": 0 if total == 0 else _waiting_s(partitions, now_ms),
             "has_lag": all(each.has_lag for each in partitions),
         }
+    if due := group.unplaced_lag:
+        yield {
+            "group": group.name,
+            "topic": DUE_JOBS,
+            "lag": due,
+            "highest": due,
+            "seconds": None,
+            "has_lag": True,
+        }
 
 
 def _lag_rows(lags: Iterable[dict[str, Any]]) -> Iterator[list[object]]:
-    """Yield the rows of `group lag`. A queue's delayed jobs have one only while some are due."""
+    """Yield the rows of `group lag`."""
     for each in lags:
-        is_internal = (each["topic"] or "").startswith(PREFIX)
-        if each["lag"] or not is_internal:
-            name = "(due jobs)" if is_internal else each["topic"]
-            lag = _lag_text(each["lag"], has_lag=each["has_lag"])
-            row = [each["group"], name, lag, each["highest"], each["seconds"]]
-            yield ["-" if cell is None else cell for cell in row]
+        lag = _lag_text(each["lag"], has_lag=each["has_lag"])
+        row = [each["group"], each["topic"], lag, each["highest"], each["seconds"]]
+        yield ["-" if cell is None else cell for cell in row]
 
 
 def _state(group: ConsumerGroup) -> str:
-    """Return "paused", "empty", "rebalancing" or "stable"."""
+    """Return "stopped", "paused", "empty", "rebalancing" or "stable"."""
+    if group.queue is not None and group.queue.stop_reason:
+        return "stopped"
     if group.queue is not None and group.queue.paused_for_ms != 0:
         return "paused"
     if not group.members:
@@ -421,13 +427,15 @@ def _waiting_s(partitions: Sequence[GroupPartition], now_ms: int) -> int | None:
 def _waits(group: ConsumerGroup) -> list[str]:
     """Return the reasons why partitions are not being consumed."""
     names = {member.member_id: member.name for member in group.members}
-    partitions = [each for each in group.partitions if not each.topic.startswith(PREFIX)]
+    partitions = group.partitions
     lines = [why for each in partitions if (why := _why_waiting(each, names))]
     if not group.members:
         lines.append("no consumer is running")
     free = Counter(each.topic for each in partitions if not each.member_id and each.stopped_at is None)
     if group.queue is not None and group.queue.paused_for_ms != 0:
         lines.append("the queue is paused")
+    if group.queue is not None and group.queue.stop_reason:
+        lines.append(f"the queue has stopped: {group.queue.stop_reason}")
     if group.members and group.queue is None:
         lines += [
             f"{topic}: {pluralize(count, 'partition')} without a consumer" for topic, count in free.items()
@@ -470,6 +478,7 @@ group = Group(
     pause,
     resume,
     peek,
+    cancel,
     redrive,
     delete,
 )

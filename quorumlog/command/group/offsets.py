@@ -83,7 +83,9 @@ async def seek(options: Options) -> int:
         moves = [offset - before.get(place, offset) for place, offset in offsets.items()]
         skipped, again = sum(max(0, each) for each in moves), sum(max(0, -each) for each in moves)
         print_info(f"{options.group}: {pluralize(skipped, 'record')} to skip, {again:,} to redeliver")
-        if options.execute:
+        if options.execute and _skips_everything(options):
+            offsets = await client.seek_group(options.group, "latest")  # with a queue's delayed jobs
+        elif options.execute:
             await client.seek_group(options.group, offsets)
     changes = [
         {"topic": place.topic, "partition": place.partition, "before": before.get(place), "offset": offset}
@@ -94,6 +96,12 @@ async def seek(options: Options) -> int:
     if not options.execute:
         print_info("dry run: add --execute to apply the change")
     return 0
+
+
+def _skips_everything(options: Options) -> bool:
+    from quorumlog.command.shell.offset_range import parse_place
+
+    return options.to is not None and not options.topics and parse_place(options.to, "--to") == "latest"
 
 
 async def _wanted(client: AsyncClient, options: Options) -> dict[TopicPartition, int]:

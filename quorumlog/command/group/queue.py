@@ -1,32 +1,33 @@
-"""`quorumlog group pause | resume | peek | redrive`: the commands that apply only to queues."""
+"""`quorumlog group pause | resume | peek | cancel | redrive`: the commands that apply only to queues."""
 
 from __future__ import annotations
 
+import os
 import shlex
 from contextlib import suppress
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
 from quorumlog.command.shell.common_options import CONFIRMATION, CONNECTION, OUTPUT
-from quorumlog.command.shell.completions import complete_groups
+from quorumlog.command.shell.completions import complete_groups, complete_topics
 from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.connection import client_of, run
 from quorumlog.command.shell.exact_json import dumps, loads
-from quorumlog.command.shell.numbers import seconds
+from quorumlog.command.shell.numbers import seconds, whole
 from quorumlog.command.shell.parser import OneOf, Options, command
 from quorumlog.command.terminal.output import (
     format_duration,
     pluralize,
     print_info,
     print_result,
+    print_stderr,
     print_structured,
     print_table,
 )
 from quorumlog.command.terminal.progress import activity
 from quorumlog.command.terminal.record_json import record_json
-from quorumlog.proto.delays import PREFIX
 from quorumlog.proto.units import exact_duration
 
 if TYPE_CHECKING:
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
     from quorumlog.client.queue.view import QueuedRecord
 
 _SHOWN = 60  # characters of a key or value
+_PARTITION, _OFFSET = whole(0, 2**31 - 1), whole(0, 2**63 - 1)
 _one = click.argument("group", metavar="GROUP", shell_complete=complete_groups)
 
 
@@ -87,35 +89,39 @@ async def resume(options: Options) -> int:
 )
 @click.option("-n", "--count", type=int, default=10, metavar="N", help="maximum number of jobs (default: 10)")
 async def peek(options: Options) -> int:
-    """Show a queue's jobs without consuming them."""
+    """Show a queue's jobs without consuming them.
+
+    SECONDS is how long a worker has had its job. TIMEOUT-IN and DUE-IN are the seconds until its handler
+    timeout and its next attempt. REASON is why a job is dead; `-o wide` shows all of it.
+    """
     async with client_of(options) as client:
         which = options.which.replace("-", "_")
         found = await client.peek_group(options.group, which, max_records=options.count)
         if print_structured([asdict(x) | {"record": record_json(x.record)} for x in found], options.output):
             return 0
-        is_unknown = not found and not (await client.describe_group(options.group)).has_lag
-    titles = ["TOPIC", "PARTITION", "OFFSET", "FAILED", "CONSUMER", "SECONDS", "KEY", "VALUE"]
-    print_table(titles, [_row(each, which) for each in found])
-    if is_unknown:
-        print_info("the jobs cannot be listed: no worker has joined this queue yet")
-    elif not found:
+    if which == "dead":
+        titles = ["TOPIC", "PARTITION", "OFFSET", "FAILED", "KEY", "VALUE", "REASON"]
+        rows = [_dead_row(each, is_wide=options.output == "wide") for each in found]
+    elif which == "in_flight":
+        titles = ["TOPIC", "PARTITION", "OFFSET", "FAILED", "WORKER", "SECONDS", "TIMEOUT-IN", "KEY", "VALUE"]
+        rows = [_row(each, each.consumer, each.held_ms // 1000, each.wait_ms // 1000) for each in found]
+    else:
+        titles = ["TOPIC", "PARTITION", "OFFSET", "FAILED", "DUE-IN", "KEY", "VALUE"]
+        rows = [_row(each, each.wait_ms // 1000 if each.wait_ms else "-") for each in found]
+    print_table(titles, rows)
+    if not found:
         print_info(f"no jobs are {options.which}")
     return 0
 
 
-def _row(each: QueuedRecord, which: str) -> list[Any]:
+def _row(each: QueuedRecord, *times: object) -> list[object]:
     record = each.record
-    is_internal = which == "delayed" and not each.wait_ms  # sent with a delay, so it is in the delay topic
-    return [
-        record.topic,
-        "-" if is_internal else record.partition,
-        "-" if is_internal else record.offset,
-        each.attempts,
-        each.consumer or None,
-        each.wait_ms // 1000 if each.wait_ms else None,
-        _text(record.key),
-        _text(record.value),
-    ]
+    place = ("-", "-") if record.offset < 0 else (record.partition, record.offset)
+    return [record.topic, *place, each.attempts, *times, _text(record.key), _text(record.value)]
+
+
+def _dead_row(each: QueuedRecord, *, is_wide: bool) -> list[object]:
+    return [*_row(each), each.reason if is_wide else each.reason[: 2 * _SHOWN]]
 
 
 def _text(content: bytes | None) -> str | None:
@@ -128,19 +134,62 @@ def _text(content: bytes | None) -> str | None:
     return content[: 4 * _SHOWN].decode(errors="replace")[:_SHOWN]
 
 
-@command("redrive", "", CONFIRMATION, CONNECTION, example="quorumlog group redrive mail")
+@command("cancel", "", OUTPUT, CONNECTION, example="quorumlog group cancel mail mails 0 1234")
 @_one
+@click.argument("topic", metavar="TOPIC", shell_complete=complete_topics)
+@click.argument("partition", type=_PARTITION, metavar="PARTITION")
+@click.argument("offset", type=_OFFSET, metavar="OFFSET")
+async def cancel(options: Options) -> int:
+    """Cancel one job of a queue, whether it is ready, delayed or running.
+
+    Its position is the one that send() returned, and that `group peek` shows. The record stays in its topic.
+    Exit code 1: the job was already completed or cancelled.
+    """
+    where = {"topic": options.topic, "partition": options.partition, "offset": options.offset}
+    async with client_of(options) as client:
+        is_cancelled = await client.cancel_job(options.group, **where)
+    if not print_structured({"group": options.group, **where, "cancelled": is_cancelled}, options.output):
+        job = f"the job {options.topic}/{options.partition} at {options.offset}"
+        outcome = f"cancelled {job}" if is_cancelled else f"{job} was already completed or cancelled"
+        print_result(f"{options.group}: {outcome}")
+    return 0 if is_cancelled else 1
+
+
+@command(
+    "redrive",
+    "",
+    CONFIRMATION,
+    CONNECTION,
+    example=(
+        "quorumlog group redrive mail",
+        "quorumlog group redrive mail --key ada",
+        "quorumlog group redrive mail --position mails 0 1234",
+    ),
+)
+@_one
+@click.option("--key", metavar="KEY", help="only the dead letters with this key")
+@click.option(
+    "--position",
+    type=(str, _PARTITION, _OFFSET),
+    metavar="TOPIC PARTITION OFFSET",
+    help="only the dead letter at this position, or that of the job there",
+)
 def redrive(options: Options) -> int:
     """Requeue a queue's new dead letters, without affecting other groups."""
-    name = options.group
-    code = declined(options, f"requeuing the dead letters of {name}", f"requeue the dead letters of {name}")
+    letters = f"the dead letters of {options.group}"
+    if options.key is not None:
+        letters += f" with the key {options.key!r}"
+    if options.position is not None:
+        letters += " for {}/{} at {}".format(*options.position)
+    code = declined(options, f"requeuing {letters}", f"requeue {letters}")
     return run(_redrive, options) if code is None else code
 
 
 async def _redrive(options: Options) -> int:
+    key = None if options.key is None else os.fsencode(options.key)
     async with client_of(options) as client:
         with activity("requeuing dead letters"):
-            moved = await client.redrive_group(options.group)
+            moved = await client.redrive_group(options.group, key=key, position=options.position)
     print_result(f"{options.group}: {pluralize(moved, 'dead letter')} requeued")
     return 0
 
@@ -152,15 +201,17 @@ def describe_queue(group: Group) -> None:
     rows = [
         [each.topic, each.partition, each.offset, each.end, each.lag, each.failed or None, each.stuck or None]
         for each in group.partitions
-        if not each.topic.startswith(PREFIX)
     ]
     print_table(["TOPIC", "PARTITION", "OFFSET", "END", "OPEN", "FAILED", "STUCK"], rows)
-    totals = f"delayed: {queue.delayed}, dead letters: {queue.dead}, expired: {queue.expired}"
+    delayed = "unknown" if queue.delayed is None else queue.delayed
+    totals = f"delayed: {delayed}, dead letters: {queue.dead}, expired: {queue.expired}"
     print_info(f"open: {group.lag if rows else 'unknown'}, {totals}")
     if not rows:
         print_info("no worker has joined yet: the first worker sets the queue's topics and starting offsets")
     if not queue.dead_letters:
         print_info("no dead-letter topic: failed jobs are retried indefinitely")
+    if queue.stop_reason:
+        print_stderr(f"warning: the queue has stopped: {queue.stop_reason}")
     if queue.paused_for_ms != 0:
         until = "" if queue.paused_for_ms is None else f" for {format_duration(queue.paused_for_ms)}"
         why = f" ({queue.pause_reason})" if queue.pause_reason else ""

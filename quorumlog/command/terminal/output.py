@@ -25,6 +25,9 @@ _NUMBER = re.compile(r"(<=|>=)?\d[\d.,]*( \w+)?|-")  # may be a bound, have a un
 _KEPT = "\n\t"
 _CONTROLS = [*range(0x20), 0x7F, *range(0x80, 0xA0)]  # C0, DEL, C1
 _VISIBLE = {code: f"\\x{code:02x}" for code in _CONTROLS if chr(code) not in _KEPT}
+_IN_CELL = {code: f"\\x{code:02x}" for code in _CONTROLS} | str.maketrans(
+    {"\n": "\\n", "\r": "\\r", "\t": "\\t", "\u2028": "\\u2028", "\u2029": "\\u2029"}
+)
 _VISIBLE_JSON = {code: f"\\u{code:04x}" for code in _CONTROLS if chr(code) not in _KEPT}
 
 
@@ -93,6 +96,7 @@ def print_table(titles: Sequence[str], rows: Iterable[Sequence[object]]) -> None
     """Print rows under titles, with numbers aligned to the right.
 
     A cell may be Styled; styles appear only on a terminal without NO_COLOR. Long rows are never cut off.
+    Each row is one line, also in a pipe: line breaks, tabs and other control characters are escaped.
     """
     rows = list(rows)
     cells = [[_text(cell) for cell in row] for row in rows]
@@ -196,7 +200,7 @@ def pluralize(count: int, noun: str, plural: str = "") -> str:
 
 
 def _text(cell: object) -> str:
-    return "" if cell is None else _shown(str(cell))
+    return "" if cell is None else str(cell).translate(_IN_CELL)
 
 
 def _is_numeric(cell: str) -> bool:
@@ -261,7 +265,7 @@ def visible(data: bytes) -> bytes:
 def visible_text(text: str) -> str:
     """Escape control characters as \\xHH, so that a record cannot send commands to a terminal.
 
-    Newlines and tabs are kept. Output to a pipe or file is never escaped.
+    Newlines and tabs are kept. Output to a pipe or file is escaped only in tables.
     """
     return text.translate(_VISIBLE)
 

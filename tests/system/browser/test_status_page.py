@@ -206,10 +206,27 @@ async def test_a_paused_queue_without_a_worker(visit: Visit, pair: tuple[LocalNo
         await client.pause_group("mailer", reason="maintenance")
         described = await client.describe_group("mailer")
     assert described.queue is not None
-    assert (described.queue.delayed, described.partitions) == (1, ())
+    assert (described.queue.delayed, described.partitions) == (None, ())
     tab = await visit(leader, "#group=mailer")
-    await tab.shows("This queue is paused: maintenance", "Delayed\n1", "Ready\nunknown", "Kind\nqueue")
+    await tab.shows("This queue is paused: maintenance", "Delayed\nunknown", "Ready\nunknown", "Kind\nqueue")
     await tab.is_sound("queue")
+
+
+async def test_a_queue_shows_who_has_a_job_and_why_one_is_dead(visit, pair):
+    leader, _ = pair
+    async with AsyncClient(leader.address, client_id="ada") as client:
+        await client.create_topic("mails")
+        await client.create_topic("failed")
+        async with client.queue("mails", group="sender", dead_letters="failed") as queue:
+            for key in (b"redriven", b"dead"):
+                await queue.send(b"mail", key)
+                await (await queue.next_job()).term("no address")
+            await client.redrive_group("sender", key=b"redriven")
+            await queue.next_job()
+            tab = await visit(leader, "#group=sender")
+            await tab.shows("Jobs in flight", "mails / 0 at 0\tada@", "failed / 0 at 1\tdead\tno address")
+            assert "failed / 0 at 0" not in await tab.ask("document.body.innerText")
+            await tab.is_sound("jobs")
 
 
 async def test_a_queue_with_dead_letters_suggests_redrive(visit, pair):

@@ -120,7 +120,9 @@ async def test_it_ends_with_its_record(tmp_path, how, after_s):
             await log.redact(*position(sent))
         else:
             assert [await log.cancel_job("q", *position(sent)) for _ in range(2)] == [True, False]
-        if how != "redact":
+        if how == "recreate":  # the queue has no topic until a worker names the new one
+            assert (await log.describe_group("q")).queue.delayed is None
+        elif how != "redact":
             assert await delayed(log) == []
         assert await work(log, idle_ms=20_000, on_gap=lambda *gap: gaps.append(gap[1:])) == []
         assert gaps == [(0, 1)] * (how == "trim")

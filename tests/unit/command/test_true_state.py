@@ -1,6 +1,5 @@
 """The CLI shows the true state of groups, queues and topics, and its errors name its own options."""
 
-import json
 from dataclasses import replace
 
 import pytest
@@ -58,25 +57,6 @@ async def test_a_queue_shows_its_pause_and_settings_but_not_its_delay_topic(node
     assert "delayed: 1" in described
     assert (await cli("group ls")).splitlines()[1].split() == ["mailer", "queue", "paused", "0", "1", "1"]
     assert "_later" not in described + await cli("group lag mailer") + await cli("group explain mailer")
-
-
-@pytest.mark.long
-async def test_a_queue_without_a_worker_shows_its_delayed_jobs_and_no_count_of_ready_ones(node, cli):
-    async with AsyncClient(node.address) as client:
-        await client.create_topic("mails")
-        queue = client.queue("mails", group="mailer")
-        await queue.send(b"later", delay="1h")
-        await queue.send(b"now")
-        assert "open: unknown, delayed: 1," in await cli("group describe mailer")
-        assert (await cli("group ls")).split()[-1] == "-"
-        assert "lag of mailer is unknown" in await cli("group lag mailer")
-        assert "no worker has joined" in await cli("group peek mailer")
-        async with queue:
-            await anext(aiter(queue))
-    assert "open: 1, delayed: 1," in await cli("group describe mailer")
-    delayed = (await cli("group peek mailer --which delayed")).splitlines()[1]
-    assert json.loads(await cli("group peek mailer --which delayed -o json"))[0]["record"]["value"] in delayed
-    assert delayed.split()[:3] == ["mails", "-", "-"]
 
 
 @pytest.mark.long

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from quorumlog.client import AsyncClient
@@ -17,9 +15,8 @@ from quorumlog.raft.base.status import PeerState
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of
 from tests.support.node.compaction import send
 from tests.support.node.fixtures import StartNode
-from tests.support.node.http import work_on
+from tests.support.node.http import ask, work_on
 from tests.support.waiting import until
-from tests.support.web import get
 
 
 @pytest.fixture
@@ -30,10 +27,6 @@ async def node(start_node: StartNode, monkeypatch: pytest.MonkeyPatch) -> LocalN
     monkeypatch.setattr(cleaner, "PAUSE_S", 0.02)
     monkeypatch.setattr(planner, "COMPACT_BYTES", 1)
     return await start_node(http__listen="127.0.0.1:0", log__segment_entries="7")
-
-
-async def ask(node: LocalNode, path: str) -> Any:
-    return (await get(node.node.http_address, path)).json
 
 
 async def told(node: LocalNode, kind: str) -> list[str]:
@@ -165,14 +158,14 @@ async def test_a_follower_shows_the_reads_and_queues_of_the_leader(
     assert queue["ready"] + queue["delayed"] + queue["in_flight"] == 10
 
 
-async def test_ready_jobs_are_unknown_before_the_first_worker(node: LocalNode) -> None:
+async def test_waiting_jobs_are_unknown_before_the_first_worker(node: LocalNode) -> None:
     await node.create("mails")
     async with AsyncClient(node.address) as client:
         queue = client.queue("mails", group="mailer")
         await queue.send(b"later", delay="1h")
         await queue.send(b"now")
     jobs = (await ask(node, "/group?name=mailer"))["queue"]
-    assert (jobs["ready"], jobs["delayed"]) == (None, 1)
+    assert (jobs["ready"], jobs["delayed"]) == (None, None)
 
 
 async def test_the_partitions_of_delayed_jobs_are_not_counted(node: LocalNode) -> None:

@@ -6,8 +6,6 @@ from pathlib import Path
 
 import grpc
 import pytest
-from prometheus_client.parser import text_string_to_metric_families
-from prometheus_client.samples import Sample
 
 from quorumlog.client import AsyncClient, Job
 from quorumlog.node.observe import metrics, work_metrics
@@ -20,31 +18,10 @@ from tests.support.certificates import TestAuthority
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of
 from tests.support.node.fetch_stream import PartitionStream
 from tests.support.node.fixtures import StartNode
-from tests.support.node.http import work_on
+from tests.support.node.http import Scrape, scrape, work_on
 from tests.support.web import context_of, get
 
 STATES = ("ready", "delayed", "in_flight")
-
-
-class Scrape:
-    """One answer, parsed."""
-
-    def __init__(self, text: str) -> None:
-        self.families = list(text_string_to_metric_families(text))
-        self.samples: list[Sample] = [sample for family in self.families for sample in family.samples]
-
-    def value(self, name: str, **labels: str) -> float:
-        (found,) = [s.value for s in self.samples if s.name == name and s.labels == labels]
-        return found
-
-    def labels(self, name: str, label: str) -> set[str]:
-        return {sample.labels[label] for sample in self.samples if sample.name == name}
-
-
-async def scrape(node: LocalNode) -> Scrape:
-    answer = await get(node.node.http_address, "/metrics")
-    assert answer.headers["content-type"] == metrics.CONTENT_TYPE
-    return Scrape(answer.text)
 
 
 @pytest.fixture
@@ -136,7 +113,7 @@ async def test_unknown_values_have_no_series(web: LocalNode) -> None:
     web.engine.peers["n2"] = PeerState("n2", "h:1", False, None, "probe", 0)
     now = await scrape(web)
     assert now.labels("quorumlog_replication_lag_entries", "peer") == set()
-    assert now.labels("quorumlog_queue_records", "state") == {"delayed", "in_flight"}
+    assert now.labels("quorumlog_queue_records", "state") == {"in_flight"}
 
 
 async def test_queues_show_their_jobs_and_what_has_failed(web: LocalNode) -> None:

@@ -118,7 +118,7 @@ class JobControl:
 
     async def _progress(self, group: Group, letters: Topic, call: Call) -> TimerLanes:
         """Return the queue whose jobs are the dead letters of `group`. A redrive completes them."""
-        name = f"{group.name}.redrive"
+        name = dead_letters.progress_group_of(group.name)
         settings = entry_pb2.GroupSettings(expires_after_ms=0)
         wanted = entry_pb2.CreateGroup(name=name, kind=entry_pb2.GROUP_QUEUE, settings=settings)
         progress = TimerLanes(

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import heapq
 import math
 from collections.abc import Iterable, Iterator
 from contextlib import aclosing
-from typing import Final, NamedTuple
+from itertools import islice
+from typing import Final
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.reserved_topics import unsubscribed_jobs
+from quorumlog.node.base.reserved_topics import has_topics, queue_id_of, unsubscribed_jobs
 from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.machine.group.group import Group
@@ -23,11 +25,14 @@ from quorumlog.node.service.group.queue.manager import QueueManager
 from quorumlog.node.service.group.queue.queue_partition import QueuePartition
 from quorumlog.node.service.group.queue.timer_lanes import Timer, TimerLanes
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.dead_letters import progress_group_of
 from quorumlog.proto.delays import PARTITIONS, READY
+from quorumlog.proto.features import Feature
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
 _RECORDS_MAX: Final = 1_000  # per partition
+_RUNNING_MAX: Final = 10  # per queue, on the status page
 _WAIT_S: Final = 5.0
 _PARTITION_US: Final = 15  # to describe one
 _RECORD_US: Final = 4
@@ -35,12 +40,13 @@ _RECORD_US: Final = 4
 pb = service_pb2
 
 
-class QueueTotals(NamedTuple):
-    """The numbers of ready, delayed and in-flight jobs of a queue."""
-
-    ready: int
-    delayed: int
-    in_flight: int
+def counts_of(totals: service_pb2.Figures.Queue) -> dict[str, int | None]:
+    """Return the number of jobs in each state, or None where it is unknown."""
+    return {
+        "ready": None if totals.ready_unknown else totals.ready,
+        "delayed": None if totals.delayed_unknown else totals.delayed,
+        "in_flight": totals.in_flight,
+    }
 
 
 class QueueInspection:
@@ -66,14 +72,18 @@ class QueueInspection:
 
         return await self._router.submit(Method.INSPECT_QUEUE, raw, call, apply, _WAIT_S)
 
-    def totals(self, group: Group) -> QueueTotals | None:
-        """Count the records of a queue that are not done. Return None if this node is not the leader."""
+    def totals(self, group: Group) -> service_pb2.Figures.Queue | None:
+        """Count the jobs of a queue that are not done. Return None if this node is not the leader.
+
+        Every view shows these figures. A job is *delayed* until it is due, after a send or for a retry.
+        """
         found = self._manager.dispatcher(group.group_id)
         if found is None:
             return None
         dispatcher, now_s = found
         ready, delayed = unsubscribed_jobs(group, self._machine.topics)
-        in_flight = 0
+        in_flight, awaits_worker = 0, not has_topics(group, self._machine.topics)
+        is_unread = awaits_worker and self._machine.has(Feature.JOB_TIMERS)
         for ownership in group.topics.values():
             for waiting in ownership.timers.waiting.values() if ownership.timers is not None else ():
                 ready, delayed = ready + waiting.due, delayed + waiting.count - waiting.due
@@ -87,8 +97,50 @@ class QueueInspection:
                 partition = dispatcher.partition(place, now_s)
                 ready += partition.count_ready(end, now_s)
                 delayed += len(partition.waiting)
+                if (unchecked := dispatcher.unchecked(place)) and not partition.may_read_ahead(unchecked[0]):
+                    is_unread = True
             in_flight += 0 if partition is None else len(partition.in_flight)
-        return QueueTotals(ready, delayed, in_flight)
+        return pb.Figures.Queue(
+            group_id=group.group_id,
+            ready=ready,
+            delayed=delayed,
+            in_flight=in_flight,
+            ready_unknown=awaits_worker,
+            delayed_unknown=is_unread,
+            stop_reason=self._manager.stop_reason(group.group_id),
+        )
+
+    def with_running(self, group: Group) -> service_pb2.Figures.Queue | None:
+        """Like totals(), with the jobs that workers have had longest. They may be of any topic."""
+        totals, found = self.totals(group), self._manager.dispatcher(group.group_id)
+        if totals is None or found is None:
+            return None
+        dispatcher, now_s = found
+        held = (
+            (each.since_s, place, offset, each.member_id)
+            for place, partition in dispatcher.partitions.items()
+            # Jobs are in the order of their delivery.
+            for offset, each in islice(partition.in_flight.items(), _RUNNING_MAX)
+            if each.member_id in group.members
+        )
+        for since_s, place, offset, member_id in heapq.nsmallest(_RUNNING_MAX, held):
+            member, topic = group.members[member_id], self._machine.topics.with_id(place[0])
+            job = totals.running.add(member=member.label, held_ms=max(0, int((now_s - since_s) * 1000)))
+            if topic is not None and queue_id_of(topic) is None:
+                job.topic, job.partition, job.offset = topic.name, place[1], offset
+        return totals
+
+    def redriven(self, group: Group) -> Iterator[service_pb2.JobRange]:
+        """Yield the offsets of a queue's dead-letter topic that no redrive will requeue any more."""
+        progress = self._machine.groups.named(progress_group_of(group.name))
+        ownership = None if progress is None else progress.topics.get(group.settings.dead_letters)
+        if ownership is None:
+            return
+        for number in range(len(ownership)):
+            runs = ownership.settled[number].runs if number in ownership.settled else ()
+            for first, end in (0, ownership.offset(number) or 0), *runs:
+                if first < end:
+                    yield pb.JobRange(partition=number, first=first, count=end - first)
 
     def _open_partitions(self, group: Group) -> Iterator[tuple[PartitionKey, int, int]]:
         """Yield each partition with jobs that are not done, with the queue's offset in it and its end."""
@@ -112,6 +164,7 @@ class QueueInspection:
             raise Refusal(Reason.NO_LEADER, "the new leader is not ready yet; retry")
         dispatcher, now_s = found
         response = pb.InspectQueueResponse(token=token_at(self._machine, self._machine.applied_index))
+        response.awaits_worker = not has_topics(group, self._machine.topics)
         most = min(request.max_records or _RECORDS_MAX, _RECORDS_MAX)
         budget = YieldBudget()
         topics = filter(None, map(self._machine.topics.with_id, group.topics))
