@@ -28,7 +28,8 @@ async def group_named(
     found = groups.named(name)
     if found is not None:
         return found
-    require_dead_letters(wanted.settings)
+    if wanted.kind == entry_pb2.GROUP_QUEUE:
+        require_dead_letters(wanted.settings)
     identity = caller.identity
     wanted.creator = identity.name if identity is not None else ""
     if wanted.creator and any(quota.max_groups for quota in raft_group.machine.quotas):

@@ -112,7 +112,8 @@ class GroupService:
             if not request.HasField("dead_letters"):
                 settings.dead_letters = group.settings.dead_letters
             old = group.settings  # a queue that already has a limit alone can still be paused or changed
-            if (settings.max_attempts, settings.dead_letters) != (old.max_attempts, old.dead_letters):
+            is_new = (settings.max_attempts, settings.dead_letters) != (old.max_attempts, old.dead_letters)
+            if is_new and group.kind == entry_pb2.GROUP_QUEUE:
                 require_dead_letters(settings)
             configuration = entry_pb2.ConfigureGroup(group_id=group.group_id, settings=settings)
             return entry_pb2.Operation(configure_group=configuration)
