@@ -91,37 +91,32 @@ async def resume(options: Options) -> int:
 async def peek(options: Options) -> int:
     """Show a queue's jobs without consuming them.
 
-    SECONDS is how long a worker has had its job. TIMEOUT-IN and DUE-IN are the seconds until its handler
-    timeout and its next attempt. REASON is why a job is dead; `-o wide` shows all of it.
+    SECONDS is how long the worker in CONSUMER has had a job, or else how long until a delayed job is due.
+    REASON is why a job is dead; `-o wide` shows all of it.
     """
     async with client_of(options) as client:
         which = options.which.replace("-", "_")
         found = await client.peek_group(options.group, which, max_records=options.count)
         if print_structured([asdict(x) | {"record": record_json(x.record)} for x in found], options.output):
             return 0
+    titles = ["TOPIC", "PARTITION", "OFFSET", "FAILED", "CONSUMER", "SECONDS", "KEY", "VALUE"]
+    rows = list(map(_row, found))
     if which == "dead":
-        titles = ["TOPIC", "PARTITION", "OFFSET", "FAILED", "KEY", "VALUE", "REASON"]
-        rows = [_dead_row(each, is_wide=options.output == "wide") for each in found]
-    elif which == "in_flight":
-        titles = ["TOPIC", "PARTITION", "OFFSET", "FAILED", "WORKER", "SECONDS", "TIMEOUT-IN", "KEY", "VALUE"]
-        rows = [_row(each, each.consumer, each.held_ms // 1000, each.wait_ms // 1000) for each in found]
-    else:
-        titles = ["TOPIC", "PARTITION", "OFFSET", "FAILED", "DUE-IN", "KEY", "VALUE"]
-        rows = [_row(each, each.wait_ms // 1000 if each.wait_ms else "-") for each in found]
+        titles.append("REASON")
+        most = None if options.output == "wide" else 2 * _SHOWN
+        rows = [[*row, each.reason[:most]] for row, each in zip(rows, found, strict=True)]
     print_table(titles, rows)
     if not found:
         print_info(f"no jobs are {options.which}")
     return 0
 
 
-def _row(each: QueuedRecord, *times: object) -> list[object]:
+def _row(each: QueuedRecord) -> list[object]:
     record = each.record
     place = ("-", "-") if record.offset < 0 else (record.partition, record.offset)
-    return [record.topic, *place, each.attempts, *times, _text(record.key), _text(record.value)]
-
-
-def _dead_row(each: QueuedRecord, *, is_wide: bool) -> list[object]:
-    return [*_row(each), each.reason if is_wide else each.reason[: 2 * _SHOWN]]
+    time_s = each.held_ms // 1000 if each.consumer else each.wait_ms // 1000 if each.wait_ms else None
+    content = _text(record.key), _text(record.value)
+    return [record.topic, *place, each.attempts, each.consumer or None, time_s, *content]
 
 
 def _text(content: bytes | None) -> str | None:

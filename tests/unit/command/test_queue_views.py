@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 
 import pytest
 
@@ -51,11 +52,9 @@ def cli(node):
     return output_of
 
 
-def rows_of(table):
-    titles, *lines = table.splitlines()
-    return [
-        dict(zip(titles.split(), line.split(maxsplit=len(titles.split()) - 1), strict=True)) for line in lines
-    ]
+def cells_of(table):
+    """Return the cells of each row that are not empty."""
+    return [re.split(" {2,}", line) for line in table.splitlines()[1:]]
 
 
 async def delayed_is(client, count):
@@ -89,7 +88,7 @@ async def test_dead_jobs_have_a_reason_until_they_are_redriven(node, client, cli
     await kill(client, b"a", b"b", b"c", b"d")
     assert "1 dead letter requeued" in await cli("group redrive q -y --key b")
     assert "1 dead letter requeued" in await cli("group redrive q -y --position mails 0 3")
-    shown = [(row["KEY"], row["REASON"]) for row in rows_of(await cli("group peek q --which dead"))]
+    shown = [(key, reason) for *_, key, _, reason in cells_of(await cli("group peek q --which dead"))]
     assert shown == [("a", r"no address\nfor a"), ("c", r"no address\nfor c")]
     assert "dead letters: 2," in await cli("group describe q")
     page = await ask(node, "/group?name=q")
@@ -112,12 +111,12 @@ async def test_views_say_which_worker_has_had_a_job_for_how_long(node, client, c
         await queue.next_job()
         await asyncio.sleep(0.05)
         (job,) = await client.peek_group("q", "in_flight")
-        (row,) = rows_of(await cli("group peek q --which in-flight"))
+        ((*_, worker, seconds, _, _),) = cells_of(await cli("group peek q --which in-flight"))
         (running,) = (await ask(node, "/group?name=q"))["running"]
     assert job.consumer.startswith("ada@")
-    assert job.consumer == row["WORKER"] == running["member"]
+    assert job.consumer == worker == running["member"]
     assert 0 < job.held_ms <= running["held_ms"]
-    assert int(row["SECONDS"]) <= running["held_ms"] // 1000 < int(row["TIMEOUT-IN"])
+    assert job.held_ms // 1000 <= int(seconds) <= running["held_ms"] // 1000
 
 
 @pytest.mark.parametrize("cause", ["circuit breaker", "limit of 1 jobs in flight"])
@@ -138,7 +137,7 @@ async def test_every_view_says_why_a_queue_has_stopped(node, client, cli, monkey
         await until(lambda: node.node._parts.services.queues.totals(group_named(node)).stop_reason)
         for line in ("group describe q", "group explain q", "doctor"):
             assert cause in (await cli(line, None)).partition("has stopped: ")[2]
-        assert rows_of(await cli("group ls"))[0]["STATE"] == "stopped"
+        assert cells_of(await cli("group ls"))[0][2] == "stopped"
         assert cause in (await ask(node, "/group?name=q"))["queue"]["stop_reason"]
         assert (await scrape(node)).value("quorumlog_queue_stopped", group="q") == 1
 
