@@ -16,6 +16,7 @@ Below feature level 8, and from clients of 0.8.0, the job itself goes through su
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import Final, NamedTuple, TypeAlias
 
@@ -33,6 +34,10 @@ LEVEL_7_RETRY_MS: Final = 2**32 - 1  # the longest delay of a retry that all nod
 DELAY_HEADER: Final = "quorumlog-delay"
 TOPIC_HEADER: Final = "quorumlog-topic"
 EXPIRES_HEADER: Final = "quorumlog-expires"  # milliseconds since 1970; the job expires at that time
+
+_HIDDEN_NAME: Final = re.compile(
+    rf"(?<![\w.-]){re.escape(PREFIX)}\d{{4,}}(\.\d+)?(/\d+)?(?![\w-])"
+)  # ids >= 4096
 
 
 class Delay(NamedTuple):
@@ -82,6 +87,11 @@ def queue_of(name: str, topic_id: int, partitions: int) -> int | None:
         return None
     # All ids derive from Raft indexes, and a queue is created before its topic.
     return int(number) if 0 < raft_index_of(int(number)) < topic_id else None
+
+
+def without_hidden_names(message: str) -> str:
+    """Return a message for users, who know no hidden topic, with words in place of such names and lanes."""
+    return _HIDDEN_NAME.sub("(delayed jobs)", message)
 
 
 def lane_of(wait_ms: int) -> int:

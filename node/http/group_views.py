@@ -92,7 +92,7 @@ class GroupViews:
         async for topic in paced(summary["topics"]):
             part = await self._describe(name, topic["name"], viewer)
             partitions += [_partition(each, labels, group.is_kafka) for each in part.partitions]
-        details = {
+        details: Json = {
             "positions": heapq.nlargest(PARTITIONS_MAX, partitions, key=lambda each: each["lag"]),
             "consumers": [
                 {"name": labels.get(each.member_id, ""), "host": each.host, "joined_ms": each.joined_ms}

@@ -43,7 +43,7 @@ from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.connection.tls import Tls
 from quorumlog.node.config.data_directory import DirectoryRefused, identity_of
 from quorumlog.node.machine.feature_level import UnknownEntry
-from quorumlog.proto.delays import queue_of
+from quorumlog.proto.delays import without_hidden_names
 from quorumlog.proto.entry_pb2 import LostRange, StateSnapshot
 from quorumlog.storage.errors import KeyMissing, StorageError
 from quorumlog.storage.format.keyring import BadKeys, Keyring
@@ -288,7 +288,7 @@ def _described(backup: Backup) -> dict[str, Any]:
     topics = [
         {"name": topic.name, "records": sum(topic.ends), "bytes": sum(file.size for file in topic.files)}
         for topic in backup.topics
-        if queue_of(topic.name, topic.topic_id, len(topic.ends)) is None
+        if not topic.is_hidden
     ]
     shown = {name: getattr(backup, name) for name in ("id", "cluster", "raft_index", "time_ms")}
     return {**shown, "bytes": backup.size, "topics": topics}
@@ -316,7 +316,7 @@ class Progress:
 
 
 def _warn(problem: str) -> None:
-    _emit(warning=problem)
+    _emit(warning=without_hidden_names(problem))
 
 
 def _emit(**fields: object) -> None:

@@ -10,6 +10,7 @@ from dataclasses import asdict, dataclass
 from typing import Any, Final
 
 from quorumlog.proto.checksum import crc32c
+from quorumlog.proto.delays import queue_of
 
 FORMAT: Final = 2  # format 1 has no checksum
 MERGED_FORMAT: Final = 3  # the same fields as format 2; releases without feature level 4 reject it
@@ -46,6 +47,11 @@ class BackupTopic:
     files: tuple[BackupFile, ...] = ()
     thinned_at: int = 0  # raft index of the last entry that deleted or restored individual records
     starts: tuple[int, ...] = ()  # by partition: the files have no record before these offsets
+
+    @property
+    def is_hidden(self) -> bool:
+        """Whether it holds a queue's timers or delayed jobs."""
+        return queue_of(self.name, self.topic_id, len(self.ends)) is not None
 
     def files_with_ends(self) -> Iterator[tuple[BackupFile, tuple[int, ...]]]:
         """Yield each of the topic's backup files, with the file's end offset for each partition."""

@@ -19,6 +19,7 @@ from quorumlog.backup.index import FILES, FORMAT, MERGED_FORMAT, Backup, BackupE
 from quorumlog.backup.lock import Lock
 from quorumlog.backup.target import FILES_AT_ONCE, MemoryFiles, Target
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.delays import without_hidden_names
 from quorumlog.proto.features import Feature
 from quorumlog.storage.archive.request import RewriteRequest
 from quorumlog.storage.archive.writer import ArchiveWriter
@@ -374,7 +375,7 @@ class BackupMaker:
                 writer.add(number, row, batch.body)
                 if len(writer.sums) > finished:
                     yield await self._upload(writer, memory), writer.begins[-1]
-                await self._pace(len(batch.body), topic.name)
+                await self._pace(len(batch.body), without_hidden_names(topic.name))
         writer.finish()
         yield await self._upload(writer, memory), tuple(ends)
 

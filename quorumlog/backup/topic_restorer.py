@@ -79,7 +79,7 @@ class TopicRestorer:
         """
         wanted = [topic for topic in backup.topics if topic.name == name]
         if not wanted:
-            names = ", ".join(topic.name for topic in backup.topics[:10])
+            names = ", ".join([topic.name for topic in backup.topics if not topic.is_hidden][:10])
             raise BackupError(f"backup {backup.id} has no topic {name!r}; it has {names or 'none'}")
         state = entry_pb2.StateSnapshot.FromString(read_checked(target, backup.state))
         check_topics(backup, state)

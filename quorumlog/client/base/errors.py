@@ -37,6 +37,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar
 
 from quorumlog.client.base.unknown_offset import UNKNOWN_OFFSET
+from quorumlog.proto.delays import without_hidden_names
 
 if TYPE_CHECKING:
     from quorumlog.client.base.records import Record
@@ -91,11 +92,13 @@ class QuorumlogError(Exception):
         metadata: Mapping[str, str] | None = None,
         hint: str = "",
     ) -> None:
-        super().__init__(message)
-        self.message = message
+        self.message = without_hidden_names(message)
+        super().__init__(self.message)
         self.attempts = tuple(attempts)
         self.metadata = dict(metadata or {})
-        self.hint = hint or self.default_hint.replace("NAME", self.metadata.get("topic", "NAME"))
+        self.hint = without_hidden_names(
+            hint or self.default_hint.replace("NAME", self.metadata.get("topic", "NAME"))
+        )
         self.answered = False  # True if a node reported the error, False if the client detected it
         self.unsent = False  # True if the link knows that the last attempt's request never left this process
         self.refused = False  # True if a node reported that it did not apply the last attempt

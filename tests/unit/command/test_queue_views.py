@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from quorumlog.client import AsyncClient
+from quorumlog.client import AsyncClient, UnknownPartition
 from quorumlog.command.terminal.output import print_table
 from quorumlog.node.service.group.queue import circuit_breaker, queue_partition
 from quorumlog.proto import service_pb2
@@ -227,6 +227,15 @@ async def test_no_view_names_a_hidden_topic(node, client, cli, tmp_path):
         for name in ("group_lag_records", "log_end_offset", "records_in_total"):
             shown[name] = str(metrics.labels(f"quorumlog_{name}", "topic"))
     assert [view for view, text in shown.items() if PREFIX in text] == []
+
+
+@pytest.mark.parametrize("level", [7])
+async def test_no_error_names_a_hidden_topic(node, client):
+    queue = client.queue("mails", group="q")
+    await queue.send(b"later", delay="1h")
+    with pytest.raises(UnknownPartition, match="delayed jobs") as raised:
+        await client.append(f"{PREFIX}{group_named(node).group_id}", b"job", partition=PARTITIONS)
+    assert PREFIX not in str(raised.value)
 
 
 @pytest.mark.parametrize("level", [7])
