@@ -14,6 +14,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from quorumlog.storage.disk.files import FILE_MODE
+
 FILE_NAME: Final = "supported-level"
 
 
@@ -28,5 +30,6 @@ def supported_since_s(directory: Path, level: int, start_count: int) -> float:
         if (stored_level, stored_count + 1) == (level, start_count):
             since_s = min(since_s, stored_s)  # the clock may have been ahead
     with suppress(OSError):
+        path.touch(FILE_MODE)
         path.write_text(f"{level} {start_count} {since_s:.0f}\n")
     return since_s

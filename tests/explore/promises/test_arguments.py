@@ -48,6 +48,7 @@ USUAL: dict[str, Any] = {
     "moment": 0,
     "value": b"v",
     "key": None,
+    "position": None,
     "headers": None,
     "timestamp_ms": 5,
     "on_delivery": None,

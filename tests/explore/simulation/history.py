@@ -328,7 +328,9 @@ class History:
     def _take_starts(self, topics: Iterable[entry_pb2.TopicStart], index: int, kept: int = 0) -> None:
         """`kept`: so many of the newest records must stay."""
         for topic in topics:
-            if self._is_kafka(topic.topic_id):
+            if self._is_kafka(topic.topic_id) or self._topic_names().get(topic.topic_id, "").startswith(
+                PREFIX
+            ):
                 continue
             for number, start in enumerate(topic.start_offsets):
                 partition = self.partitions.setdefault((topic.topic_id, number), Partition())

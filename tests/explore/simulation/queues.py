@@ -21,7 +21,6 @@ from quorumlog.client.queue.queue import AsyncQueue
 from quorumlog.node.machine.group.settled import runs_of
 from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.proto import entry_pb2
-from quorumlog.proto.delays import topic_of
 from tests.explore.simulation.groups import GroupHistory, Workers
 from tests.explore.simulation.program import Program
 
@@ -66,7 +65,7 @@ class QueueWorkers(Workers):
                 return
             delay_s = program.random.choice((0.5, 1.0, 3.0, 10.0))
             value = b"@%d/%d" % (number, delay_s * 1000)
-            self._cluster.true_time.sends(value)
+            self._cluster.history.sends(value)
             with contextlib.suppress(QuorumlogError):
                 await queue.send(value, delay=f"{delay_s}s")
                 if not number:
@@ -157,7 +156,7 @@ class QueueHistory(GroupHistory):
             self._seeks |= {(each.topic_id, partition): index for partition in each.partitions}
 
     def delayed(self, values: list[bytes]) -> None:
-        """Jobs were sent for later."""
+        """The leader has written these records of timers."""
         self.scheduled += len(values)
 
     def delayed_lag(self, cluster: Cluster) -> int:
@@ -166,10 +165,8 @@ class QueueHistory(GroupHistory):
         group = leader.machine.groups.named(self.name) if leader is not None else None
         if leader is None or group is None:
             return -1
-        topic = leader.machine.topics.named(topic_of(group.group_id))
-        if topic is None:
-            return 0
-        return sum(group.lag(topic)) if topic.topic_id in group.topics else -1
+        timers = [each.timers for each in group.topics.values() if each.timers is not None]
+        return sum(waiting.count for each in timers for waiting in each.waiting.values())
 
     def settled(
         self, settle: entry_pb2.Settle, values: list[bytes], start: int, copied: list[bytes], index: int

@@ -61,6 +61,7 @@ class Scene(Play):
                 await queue.send(b"job", delay=f"{delay_s}s")
 
         sent_s = self.cluster.events.now
+        self.cluster.history.sends(b"job")
         self.do(send())
         return sent_s
 

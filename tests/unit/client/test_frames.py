@@ -16,9 +16,8 @@ import pytest
 import quorumlog
 from quorumlog.client import AsyncClient, JsonSerializer, StringSerializer
 from quorumlog.client.base import errors
-from quorumlog.client.base.arguments import duration_ms, timestamp_ms
+from quorumlog.client.base.arguments import delay_ms_of, duration_ms, timestamp_ms
 from quorumlog.client.consumer.starts import parse_moment, parse_start
-from quorumlog.client.queue.sender import _delay_ms
 from quorumlog.proto.partitioning import partition_of_key
 from tests.support.embedded.logs import open_log, path, values
 from tests.support.extras import uninstall
@@ -360,7 +359,12 @@ def test_a_timestamp_column_means_what_its_datetimes_mean(zone, stored, pa):
 def test_the_times_of_pandas_mean_what_the_equal_datetimes_mean(zone, pd):
     naive = dt.datetime.fromisoformat("2024-11-03 01:45:00.123456")
     aware = naive.replace(tzinfo=dt.UTC)
-    for convert in timestamp_ms, parse_start, parse_moment, lambda at: _delay_ms(None, at, 1_730_000_000_000):
+    for convert in (
+        timestamp_ms,
+        parse_start,
+        parse_moment,
+        lambda at: delay_ms_of(None, at, 1_730_000_000_000),
+    ):
         for moment in naive, naive.replace(fold=1), aware:
             assert convert(pd.Timestamp(moment)) == convert(moment)
         with pytest.raises(errors.QuorumlogError, match="NaT"):

@@ -122,7 +122,7 @@ async def test_it_ends_with_its_record(tmp_path, how, after_s):
             assert [await log.cancel_job("q", *position(sent)) for _ in range(2)] == [True, False]
         if how == "recreate":  # the queue has no topic until a worker names the new one
             assert (await log.describe_group("q")).queue.delayed is None
-        elif how != "redact":
+        else:
             assert await delayed(log) == []
         assert await work(log, idle_ms=20_000, on_gap=lambda *gap: gaps.append(gap[1:])) == []
         assert gaps == [(0, 1)] * (how == "trim")
@@ -142,6 +142,30 @@ async def test_a_ready_or_failed_job_can_be_cancelled_even_before_the_first_work
     assert not await log.cancel_job("q", *position(sent[2]))
     with pytest.raises(InvalidRequest, match="no job at offset 9"):
         await log.cancel_job("q", "mails", 0, 9)
+
+
+@with_log
+async def test_a_cancellation_adds_no_foreign_topic_to_the_queue(log):
+    await work(log, dead_letters="dead")
+    for topic, said in ("videos", "no worker of queue q has read videos"), ("dead", "has the dead letters"):
+        await log.append(topic, b"no job")
+        with pytest.raises(InvalidRequest, match=said):
+            await log.cancel_job("q", topic, 0, 0)
+    assert [each.topic for each in (await log.describe_group("q")).partitions] == ["mails"]
+    sent = await log.queue("videos", group="q").send(b"job", delay="1h")
+    assert await log.cancel_job("q", *position(sent))
+
+
+@with_log
+async def test_a_redaction_ends_a_running_job_and_leaves_no_error_text(log):
+    async with log.queue("mails", group="q", dead_letters="dead", max_attempts=1) as queue:
+        sent = [await queue.send(b"secret") for _ in range(2)]
+        await (await queue.next_job()).nack(reason="cannot send secret")
+        running = await queue.next_job()
+        for each in sent:
+            await log.redact(*position(each))
+        await until(lambda: running.is_lost)
+    assert "secret" not in repr(await log.describe_group("q"))
 
 
 @with_log

@@ -1,7 +1,7 @@
 """The streams of docs/use/event-sourcing.md, through a restart, a snapshot and every kind of deletion."""
 
 import itertools
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import pytest
 
@@ -81,7 +81,10 @@ def test_a_redaction_removes_only_its_event(log, redacted):
             log.redact("ledger", 0, offsets[each])
         with streams_of(log) as restarted:
             assert events(running, b"ada") == events(restarted, b"ada") == left
-            add(running, b"ada", 3)
+            with suppress(GuardFailed):  # a version that is redacted fails once, and its table reloads
+                running.append(b"ada", 3, running.load(b"ada")[1])
+            if events(running, b"ada") == left:
+                add(running, b"ada", 3)
             add(restarted, b"ada", 4)
             assert events(running, b"ada") == [*left, 3, 4]
 

@@ -109,11 +109,11 @@ async def change(node: LocalNode, key: str, value: str) -> service_pb2.Setting:
 @pytest.mark.parametrize(
     ("key", "value", "shown", "own"),
     [
-        ("log.retention_age", "36h", "36h", ""),
+        ("log.retention_age", "36h", "1d12h", ""),
         ("log.retention_age", "none", "none", ""),
         ("log.retention_bytes", "1024MiB", "1GiB", ""),
-        ("log.reclaim_within", "0s", "0ms", "24h"),
-        ("log.replay_bytes", "100", "100B", "1GiB"),
+        ("log.reclaim_within", "0s", "0s", "24h"),
+        ("log.replay_bytes", "100", "100", "1GiB"),
     ],
 )
 async def test_the_cluster_s_limit_of_the_log_counts_until_it_is_taken_back(
@@ -177,7 +177,7 @@ async def test_every_cluster_setting_returns_to_its_default(node: LocalNode) -> 
 
 
 async def test_the_uptime_is_in_milliseconds(start_node, monkeypatch):
-    clock = SimpleNamespace(monotonic=lambda: 100.0)
+    clock = SimpleNamespace(monotonic=lambda: 100.0, time=status.time.time)
     monkeypatch.setattr(status, "time", clock)
     node = await start_node()
     clock.monotonic = lambda: 160.0

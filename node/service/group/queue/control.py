@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from contextlib import aclosing, suppress
 from dataclasses import replace
 from functools import partial
+from itertools import product
 from typing import Final
 
 from quorumlog.node.base.leadership import Leadership
 from quorumlog.node.base.refusal import Refusal, require
+from quorumlog.node.base.reserved_topics import has_topics
 from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.settled import Settled
@@ -21,18 +25,19 @@ from quorumlog.node.service.group.queue.ack_batcher import AckTarget
 from quorumlog.node.service.group.queue.dead_letters import append_of
 from quorumlog.node.service.group.queue.manager import QueueManager
 from quorumlog.node.service.group.queue.records import ReadBatch, read_batches
-from quorumlog.node.service.group.queue.timer_lanes import TIMERS_MAX, Timer, TimerLanes, part_of
+from quorumlog.node.service.group.queue.timer_lanes import TIMERS_MAX, Timer, TimerBatch, TimerLanes, part_of
 from quorumlog.node.service.group.requests import group_named
 from quorumlog.proto import dead_letters, entry_pb2, service_pb2
 from quorumlog.proto.batch import Record
 from quorumlog.proto.batch_pb2 import DELAYED_JOBS
 from quorumlog.proto.dead_letters import Origin
-from quorumlog.proto.delays import PARTITIONS, Delay
+from quorumlog.proto.delays import Delay
 from quorumlog.proto.features import Feature
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
 _READ_BYTES: Final = 256 * 1024
+_ATTEMPTS: Final = 3
 
 pb = service_pb2
 
@@ -65,7 +70,8 @@ class JobControl:
         require(self._machine, Feature.JOB_TIMERS, what)
         group = self._machine.groups.named(name)
         if group is None:
-            raise Refusal(Reason.UNKNOWN_GROUP, f"group {name[:249]} does not exist")
+            problem = f"group {name[:249]} does not exist; its first worker or delayed job creates a queue"
+            raise Refusal(Reason.UNKNOWN_GROUP, problem)
         return group
 
     @property
@@ -85,13 +91,63 @@ class JobControl:
             raise Refusal(Reason.BAD_REQUEST, problem)
         lanes = TimerLanes(self._raft_group, group, place.topic, call.writes)
         if place.topic.topic_id not in group.topics or lanes.ownership.offset(place.number) is None:
-            if group.settings.WhichOneof("start"):
-                raise Refusal(Reason.BAD_REQUEST, f"queue {group.name} has not begun to read {request.topic}")
+            await self._check_unread(group, place, offset)
             await lanes.begin()
-        move = await _cancellation(lanes, place.number, offset)
-        if move is not None:
-            await lanes.commit(move)
-        return pb.CancelJobResponse(cancelled=move is not None, token=self._token).SerializeToString()
+        async with aclosing(lanes.find(place.number, [offset])) as timers:
+            batch = found[0] if (found := await anext(timers, None)) else None
+        # The job may have been reopened during the search.
+        if is_found := batch is not None or lanes.ownership.is_open(place.number, offset):
+            await lanes.commit(_cancellation(lanes, place.number, offset, batch))
+        return pb.CancelJobResponse(cancelled=is_found, token=self._token).SerializeToString()
+
+    async def _check_unread(self, group: Group, place: TopicPartition, offset: int) -> None:
+        """Raise Refusal unless the queue will read a partition: a cancellation adds it to the queue."""
+        topic = place.topic
+        if topic.topic_id == group.settings.dead_letters:
+            problem = (
+                f"{topic.name} has the dead letters of queue {group.name}, which do not run until a redrive"
+            )
+            raise Refusal(Reason.BAD_REQUEST, f"{problem}; to erase one, redact it")
+        is_expected = topic.topic_id in group.topics or not has_topics(group, self._machine.topics)
+        if not is_expected:
+            batches, _ = await read_batches(self._raft_group, place, range(offset, offset + 1), 1)
+            delays = (
+                Delay.of(each, topic.name) for batch in batches for each in batch.columns.headers.values()
+            )
+            is_expected = any(delay and delay.queue == group.name for delay in delays)
+        if not is_expected or group.settings.WhichOneof("start"):
+            problem = f"no worker of queue {group.name} has read {topic.name} yet"
+            raise Refusal(Reason.BAD_REQUEST, f"{problem}: check the topic's name, or start such a worker")
+
+    async def cancel_redacted(self, topic: Topic, redacted: Mapping[int, set[int]]) -> None:
+        """Wait for dead letters that may copy redacted records, and cancel their jobs in every queue.
+
+        If a cancellation keeps failing, the job is only counted until it is due. It is never delivered.
+        """
+        await self._manager.dead_letters.flush()
+        if self._machine.has(Feature.JOB_TIMERS):
+            for group, number in product(self._machine.groups.queues_of(topic.topic_id), redacted):
+                lanes = TimerLanes(self._raft_group, group, topic)
+                for _ in range(_ATTEMPTS):  # a job may get a timer meanwhile, or its timer may move
+                    with suppress(Refusal):
+                        await self._cancel_unless_ready(lanes, number, redacted[number])
+                        break
+
+    async def _cancel_unless_ready(self, lanes: TimerLanes, number: int, offsets: set[int]) -> None:
+        """Cancel those of a partition's jobs that run or wait. The dispatcher skips the others anyway."""
+        found = self._manager.dispatcher(lanes.group.group_id)
+        partition = None if found is None else found[0].partitions.get((lanes.topic.topic_id, number))
+        begun = {
+            *lanes.ownership.settled.get(number, Settled()).failed,
+            *(partition.in_flight if partition else ()),
+        }
+        for offset in sorted(offsets):
+            may_be_delayed = offset < lanes.topic.delayed_ends.get(number, 0)
+            if (offset in begun or may_be_delayed) and lanes.ownership.is_open(number, offset):
+                await lanes.commit(_cancellation(lanes, number, offset))
+        async with aclosing(lanes.find(number, offsets)) as timers:
+            async for batch, timer in timers:
+                await lanes.commit(_cancellation(lanes, number, timer.offset, batch))
 
     # Redriving.
 
@@ -225,19 +281,16 @@ class JobControl:
         await call.writes.follow(self._raft_group.consensus.propose(proposal, PROPOSAL_S))
 
 
-async def _cancellation(lanes: TimerLanes, number: int, offset: int) -> entry_pb2.MoveJobs | None:
-    """Return the operation that cancels a job, or None if it is neither open nor waiting."""
-    move = lanes.move()
-    if not lanes.ownership.is_open(number, offset) and offset >= lanes.ownership.waiting(number).lowest:
-        # A timer only moves to the end of its lane or of a lower one, so this order cannot miss it.
-        async for batch, timer in lanes.pending(reversed(range(PARTITIONS))):
-            if (timer.partition, timer.offset) == (number, offset):
-                move.lane, move.read_from = batch.lane, batch.offset
-                part_of(move, number, timer.granted_at).cancelled_timers.append(offset)
-                return move
-    if not lanes.ownership.is_open(number, offset):  # it may have been reopened during the search
-        return None
-    part_of(move, number, lanes.ownership.granted_at[number]).cancelled.append(offset)
+def _cancellation(
+    lanes: TimerLanes, number: int, offset: int, batch: TimerBatch | None = None
+) -> entry_pb2.MoveJobs:
+    """Return the operation that cancels an open job, or one whose timer is in `batch`."""
+    moved = part_of(move := lanes.move(), number, lanes.ownership.granted_at[number])
+    if batch is None:
+        moved.cancelled.append(offset)
+    else:
+        move.lane, move.read_from = batch.lane, batch.offset
+        moved.cancelled_timers.append(offset)
     return move
 
 

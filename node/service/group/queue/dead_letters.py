@@ -81,10 +81,9 @@ class DeadLetters:
         except BatchTooLarge as error:  # a Kafka producer's limit is on the compressed size
             append, body = append_of(target, place.number, self._unread(about, str(error)))
         settle = where.settle_runs([(offset, offset + 1)])
-        settle.require_open, settle.given_up, settle.reason = (
-            True,
-            why,
-            storable_reason(self._raft_group, reason),
+        settle.require_open, settle.given_up = True, why
+        settle.reason = (
+            "its dead letter has the error"  # which can quote the job, and events are not redacted
         )
         operations = [entry_pb2.Operation(append=append), entry_pb2.Operation(settle=settle)]
         proposal = proposal_of(self._raft_group, operations, (body,))
@@ -114,13 +113,6 @@ class DeadLetters:
 
     def _unread(self, headers: tuple[Header, ...], problem: str) -> Record:
         return Record(None, None, (*headers, (UNREAD_HEADER, problem.encode())), self._machine.time_ms)
-
-
-def storable_reason(raft_group: RaftGroup, reason: str) -> str:
-    """Return a job's error for the group's events. It can quote the job, and only records are encrypted."""
-    return (
-        reason if raft_group.encryption.is_off else "an encrypted log keeps the reason only in a dead letter"
-    )
 
 
 def append_of(

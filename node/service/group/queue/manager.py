@@ -22,7 +22,7 @@ from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.node.service.group.assignors import PartitionKey
 from quorumlog.node.service.group.coordinator import LeaseClock
 from quorumlog.node.service.group.queue.ack_batcher import AckBatcher, AckTarget
-from quorumlog.node.service.group.queue.dead_letters import DeadLetters, storable_reason
+from quorumlog.node.service.group.queue.dead_letters import DeadLetters
 from quorumlog.node.service.group.queue.deleted_jobs import DeletedJobs
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher, Job
 from quorumlog.node.service.group.queue.gaps import Gaps
@@ -468,7 +468,8 @@ class QueueManager:
             why = entry_pb2.ENDED if final else entry_pb2.DEAD
             await self.dead_letters.dead_letter(group, where, offset, attempt, reason, why)
         elif final:
-            reason = storable_reason(self._raft_group, reason)
+            if not self._raft_group.encryption.is_off:  # it can quote the job, and events are not encrypted
+                reason = "an encrypted log keeps the reason only in a dead letter"
             await self.ack_batcher.give_up(where, [(offset, offset + 1)], entry_pb2.ENDED, reason)
         else:
             if delay_ms is None:

@@ -69,7 +69,7 @@ class MemberJobs:
     def report_in_flight(self, dispatcher: Dispatcher, now_s: float) -> None:
         self.lose(
             list(dispatcher.held(self.member_id, self._held, now_s)),
-            "its worker was disconnected for too long",
+            "it was cancelled or reassigned while its worker was disconnected",
         )
         dispatcher.want(self.member_id, self._wanted, self._concurrency)
 

@@ -30,10 +30,12 @@ async def read_batches(
     max_bytes: int,
     on_lost: OnLost = ignore_lost,
     on_malformed: Callable[[BatchError], None] = lambda error: None,
+    may_match: Callable[[bytes], object] | None = None,
 ) -> tuple[list[ReadBatch], int]:
     """Return the first records among `offsets`, and the offset at which to continue.
 
-    Batches that are lost or malformed are left out. Raises the errors of Reader.
+    Batches that are lost or malformed are left out, and so are uncompressed ones whose body `may_match`
+    rejects. Raises the errors of Reader.
     """
     reader = raft_group.reader
     selected = await reader.select(place, offsets.start, max_bytes, Isolation.COMMITTED, on_lost=on_lost)
@@ -43,6 +45,8 @@ async def read_batches(
     for fetched in response.batches:
         if (base := fetched.base_offset) >= offsets.stop:
             break
+        if may_match and not fetched.header.codec and not may_match(fetched.body):
+            continue
         work_us = longest_us(fetched.header, fetched.body)
         try:
             check_batch(fetched.header, fetched.body)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import re
 import struct
-from collections.abc import AsyncGenerator, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Sequence
+from contextlib import aclosing, suppress
 from itertools import starmap
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.topics import Topic, unknown_id
@@ -25,7 +27,11 @@ from quorumlog.storage.format.offset_index import BatchRow
 
 _TIMER: Final = struct.Struct("<IQQIqQ")  # the fields of Timer; a record's value has one after the other
 TIMERS_MAX: Final = 512  # in one record, and about as many in one command
+_POSITION: Final = struct.Struct("<IQ")  # with which a timer begins
 _READ_BYTES: Final = TIMERS_MAX * _TIMER.size
+_SEARCH_BYTES: Final = 128 * 1024
+
+_Search: TypeAlias = Callable[[bytes], object]  # says whether a batch's body may have a wanted timer
 
 
 class Timer(NamedTuple):
@@ -100,7 +106,9 @@ class TimerLanes:
         is_deleted = timer.offset < self.topic.partitions[timer.partition].start_offset
         return is_deleted or timer.offset in self.ownership.waiting(timer.partition).cancelled
 
-    async def read(self, lane: int, first: int) -> tuple[list[TimerBatch], int]:
+    async def read(
+        self, lane: int, first: int, search: _Search | None = None
+    ) -> tuple[list[TimerBatch], int]:
         """Return some records of a lane from `first` on, and the next offset. It also raises StorageError."""
         if (lanes := self._raft_group.machine.topics.named(self._name)) is None:
             raise Refusal.of(unknown_id(self.topic.topic_id))
@@ -109,7 +117,11 @@ class TimerLanes:
         if not offsets:
             return [], offsets.stop
         read, following = await read_batches(
-            self._raft_group, TopicPartition(lanes, lane), offsets, _READ_BYTES
+            self._raft_group,
+            TopicPartition(lanes, lane),
+            offsets,
+            _SEARCH_BYTES if search else _READ_BYTES,
+            may_match=search,
         )
         batches = []
         for row, columns in read:
@@ -119,16 +131,33 @@ class TimerLanes:
             batches.append(TimerBatch(lane, row.base_offset, waited_ms >= _stay_ms(lane, row), timers))
         return batches, following
 
-    async def pending(self, lanes: Iterable[int]) -> AsyncGenerator[tuple[TimerBatch, Timer], None]:
+    async def pending(
+        self, lanes: Iterable[int], search: _Search | None = None
+    ) -> AsyncGenerator[tuple[TimerBatch, Timer], None]:
         """Yield the timers of the jobs that wait in these lanes, and of those that arrive meanwhile."""
         for lane in lanes:
             offset = 0
             while (offset := max(offset, self.unread(lane).start)) < self.unread(lane).stop:
-                batches, offset = await self.read(lane, offset)
+                await yield_now()
+                batches, offset = await self.read(lane, offset, search)
                 for batch in batches:
                     for timer in batch.timers:
                         if self.is_valid(timer) and not self.is_ended(timer):
                             yield batch, timer
+
+    async def find(
+        self, number: int, offsets: Collection[int]
+    ) -> AsyncGenerator[tuple[TimerBatch, Timer], None]:
+        """Yield the timers of these jobs of a partition. It scans the lanes, but decodes only the matches."""
+        lowest, is_open = self.ownership.waiting(number).lowest, self.ownership.is_open
+        wanted = {each for each in offsets if each >= lowest and not is_open(number, each)}
+        if wanted:
+            pattern = re.compile(b"|".join(re.escape(_POSITION.pack(number, each)) for each in wanted))
+            # A timer only moves to the end of its lane or of a lower one, so this order cannot miss it.
+            async with aclosing(self.pending(reversed(range(PARTITIONS)), pattern.search)) as pending:
+                async for batch, timer in pending:
+                    if timer.partition == number and timer.offset in wanted:
+                        yield batch, timer
 
     def move(self) -> entry_pb2.MoveJobs:
         """Return an operation that changes nothing yet."""

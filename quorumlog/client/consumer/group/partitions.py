@@ -163,7 +163,8 @@ class MemberPartitions:
             partition = TopicPartition(each.topic, each.partition)
             if self._is_read(partition) and self._reading.position(partition) < each.start:
                 return False  # the application has yet to be told of deleted records
-            if max(each.offset, each.start) >= each.end or each.HasField("stopped_at"):
+            may_have_gap = each.offset <= each.start > 0  # which comes with the partition's assignment
+            if (max(each.offset, each.start) >= each.end and not may_have_gap) or each.HasField("stopped_at"):
                 continue
             if each.member_id == self._stream.member_id:
                 if not self._is_read(partition) or self._reading.fetched(partition) < each.end:
