@@ -147,7 +147,7 @@ class Batch:
         # A topic id, and a partition count or 0. If the topic has another, the batch fails instead of moving.
         self.expected_layout: tuple[int, int] | None = None
         self.expected_read: service_pb2.ReadValue | None = None
-        self.delay_ms = 0  # of a job that is to wait: see proto/delays.py
+        self.delay_ms = 0  # of its last delayed job: see proto/delays.py
         self.count = 0
         self.size = 0  # bytes counted against the buffer
         self.free_bytes = bytes_max  # the size of the largest record that still fits

@@ -18,7 +18,7 @@ def divide(
     for record, slot, label in zip(records, slots, labels, strict=True):
         if (part := parts.get(label)) is None:
             part = parts[label] = Batch(batch.topic, slot, batch.deadline_s, batch.codec)
-            part.number = batch.number
+            part.number, part.delay_ms = batch.number, batch.delay_ms
         elif part.slot is not slot:
             part.takes(slot)
         size = buffered_size(record.size, record.headers)

@@ -73,6 +73,7 @@ def test_a_log_that_is_a_century_ahead_is_rewound(
         with client.queue("events", group="jobs", start="latest", idle_ms=int(20_000 * UNIT_S)) as queue:
             queue.send(b"job", delay="1s")
             assert next(iter(queue)).value == b"job"
+            events = read(client, "events")
         eventually(lambda: not read(client, "short"), "retention deletes all three records")
         assert cli("backup", "create", backups)[0] == 0  # it shares the files of the first one
     cluster.stop()

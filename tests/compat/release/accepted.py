@@ -7,7 +7,7 @@ announces that change under "Action required".
 import re
 from collections.abc import Iterable, Mapping
 
-INTERNAL = ""  # only nodes notice it
+INTERNAL = ""  # no program notices it
 
 PYTHON_API = {
     r".*\.consumer: the default of strict was False, is True": "`strict=False`",
@@ -20,8 +20,10 @@ PYTHON_API = {
     r".*\.Token\.(__int__|of_index): is gone": "`int(token)`",
     r".*\.Tls\.credentials: is gone": "`Tls.credentials()`",
     r"quorumlog\.client\.errors: is gone": "`quorumlog.client.errors`",
+    r".*\.AsyncJob: parameter (attempt is gone|held is new and required)": INTERNAL,  # only a queue makes one
 }
 PROTOS = {
+    r".*\.FailedRecord\.delay_ms: was uint32 .*, is uint64 .*": INTERNAL,  # it has 32 bits below level 8
     r".*\.ConsumeRecordsRequest\.partition: .*, is optional uint32 .*": "Generate your stubs again",
     r".*\.(Log\.Consume|ConsumeRequest)\b.*, is gone": "`Log/Consume`",
     r".*\.(ProduceResult|(OpenProducer|Topic|Members)Response)\.raft_index: .*, is gone": "`raft_index`",

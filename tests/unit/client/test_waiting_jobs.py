@@ -9,11 +9,13 @@ import quorumlog
 from quorumlog.backup.catalogue import all_backups
 from quorumlog.backup.target import open_target
 from quorumlog.backup.topic_restorer import TopicRestorer
-from quorumlog.client import InvalidRequest, UnknownOption
+from quorumlog.client import InvalidRequest, RecordTooLarge, UnknownOption
 from quorumlog.command.main import main
 from quorumlog.copying.copier import Copier, CopyPlan
 from quorumlog.node.service.group.queue import queue_partition, scheduler
 from quorumlog.proto.delays import PREFIX
+from quorumlog.proto.entry_pb2 import TopicSettings
+from quorumlog.proto.service_pb2 import ConfigureTopicRequest
 from tests.support.embedded.cleaning import group_of
 from tests.support.embedded.queues import with_log, work
 from tests.support.virtual_time import in_virtual_time
@@ -166,6 +168,20 @@ async def test_a_redaction_ends_a_running_job_and_leaves_no_error_text(log):
             await log.redact(*position(each))
         await until(lambda: running.is_lost)
     assert "secret" not in repr(await log.describe_group("q"))
+
+
+@with_log
+async def test_it_stays_delayed_in_a_shared_batch_that_is_divided(log):
+    sender = log.queue("mails", group="q")
+    await sender.send(b"first", delay="1h")
+    settings = TopicSettings(
+        max_record_bytes=200
+    )  # behind the client's back, so the leader refuses the batch
+    await log._connection.write(ConfigureTopicRequest(name="mails", settings=settings))
+    sent = [sender.send(b"now"), sender.send(b"later", delay="1h"), sender.send(bytes(300))]
+    now, later, large = await asyncio.gather(*sent, return_exceptions=True)
+    assert (now.offset, later.offset, type(large)) == (1, 2, RecordTooLarge)
+    assert await work(log) == [b"now"]
 
 
 @with_log

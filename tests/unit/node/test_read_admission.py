@@ -54,6 +54,8 @@ async def test_a_raft_index_in_place_of_a_token_is_refused(node):
         request = request_of(method)
         request.refused_index = 1
         assert await outcome(node, method, request) == "BAD_REQUEST", method
+        request.after.append(token_at(node.raft_group.machine, 1))  # as clients of the last release do
+        assert await outcome(node, method, request) != "BAD_REQUEST", method
 
 
 async def test_a_token_is_honoured_at_every_consistency(node):

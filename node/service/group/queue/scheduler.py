@@ -33,6 +33,7 @@ from quorumlog.storage.errors import StorageError
 
 REOPENED_MAX: Final = 1_024  # of one queue and topic; further due jobs stay in lane 0
 _READ_BYTES: Final = 256 * 1024
+_LINGER_S: Final = 0.02  # so that the timers of jobs that are sent one by one share a command
 _RETRY_S: Final = 0.2
 _PROBLEM_S: Final = 2.0
 _PASSING: Final = Reason.BUSY, Reason.UNKNOWN_TOPIC, Reason.OFFSET_OUT_OF_RANGE  # the queue has changed
@@ -187,6 +188,8 @@ class JobScheduler:
             )
             await _give_timers(lanes, timers, [entry_pb2.Operation(settle=settle)] if foreign else [])
         partition.checked = following
+        if following == offsets.stop and len(timers) == len(offsets):  # no ordinary job waits for this step
+            await asyncio.sleep(_LINGER_S)
 
     # Moving timers.
 
