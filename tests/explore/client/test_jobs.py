@@ -7,6 +7,7 @@ import pytest
 
 from quorumlog.node.cleaner import survey
 from quorumlog.node.service.group.queue.queue_partition import QueuePartition
+from quorumlog.node.service.group.service import GroupService
 from tests.explore.client import jobs
 from tests.support.older_level import older_level
 
@@ -37,6 +38,7 @@ def test_it_finds_a_replay_that_repeats_the_hidden_copies_of_a_job(monkeypatch):
         await run._employ([jobs.TOPICS])
 
     monkeypatch.setattr(survey, "read_ends", lambda *_: ())  # the copies stay
+    monkeypatch.setattr(GroupService, "_repeats_hidden_jobs", lambda *_: False)
     monkeypatch.setattr(jobs.Run, "_seek", rewind_all)
     monkeypatch.setattr(jobs.Run, "_subscription", subscribe_to_all)
     with older_level(7), pytest.raises(AssertionError, match="an ended job ran again"):
