@@ -2,12 +2,14 @@
 
 import asyncio
 from contextlib import AsyncExitStack
+from unittest.mock import patch
 
 import pytest
 
 import quorumlog
 from quorumlog.client import InvalidRequest, Unsupported
 from quorumlog.client.queue.outcomes import Failed
+from quorumlog.node.machine.group import job_acks
 from quorumlog.node.service.group import requests
 from quorumlog.node.service.group.queue import circuit_breaker, queue_partition, scheduler
 from quorumlog.proto.dead_letters import REASON_HEADER
@@ -193,6 +195,18 @@ async def test_a_worker_waits_for_a_queue_at_its_limit(tmp_path, monkeypatch, li
             assert ("the limit of 1 " in stop_reason(log)) == limit.isupper()
             await slow.ack()
             assert (len(await waiting), stop_reason(log)) == (3, "")
+
+
+@with_log
+async def test_the_limit_of_all_queues_is_a_reason_too(log):
+    await send(log, 2)
+    async with log.queue("mails", group="q", concurrency=2) as queue:
+        slow, quick = await queue.next_job(), await queue.next_job()
+        await quick.ack()
+        with patch.multiple(job_acks, MAX_ALL_SETTLED=1, FAIR_SETTLED=1):
+            assert "queue_acks" in (await log.describe_group("q")).queue.stop_reason
+            await slow.ack()
+            assert stop_reason(log) == ""
 
 
 @with_log

@@ -190,7 +190,7 @@ async def test_the_log_s_age_limit_deletes_a_job_only_when_it_is_done(log, tmp_p
     if is_archived:
         await purge(log)
     await outlive_the_age_limit(log, tmp_path)
-    assert await values(log) == [b"READY"]
+    assert sorted(await values(log)) == [b"DELAYED", b"READY", b"UNJOINED"]
     for group, value in (("workers", b"DELAYED"), ("no-worker-yet", b"UNJOINED")):
         async with asyncio.timeout(20), log.queue("orders", group=group) as queue:
             jobs = aiter(queue)

@@ -36,6 +36,7 @@ from tests.support.local_node import LocalNode, batch_of
 from tests.support.node.fixtures import StartNode
 from tests.support.node.http import search
 from tests.support.node.merged_batches import TOPIC, alternating, archive, batches, fill, read
+from tests.support.waiting import until
 
 
 @pytest.fixture(autouse=True)
@@ -192,12 +193,15 @@ async def test_a_clock_rewind_caps_the_times_inside_a_merged_batch(
 
 
 @pytest.mark.slow
-async def test_delayed_jobs_are_not_merged(node: LocalNode, client: AsyncClient) -> None:
-    await client.create_topic(TOPIC)
-    async with client.queue(TOPIC, group="workers") as queue:
-        for _ in range(20):
+async def test_timers_are_not_merged(node: LocalNode, client: AsyncClient) -> None:
+    topic = await client.create_topic(TOPIC)
+    group = node.raft_group.machine.groups.named
+    async with client.queue(TOPIC, group="workers", idle_ms=1) as queue:
+        assert await queue.next_job() is None
+        for count in range(1, 21):
             await queue.send(b"job", delay="1h")
-    hidden = delays.topic_of(node.raft_group.machine.groups.named("workers").group_id)
+            await until(lambda count=count: group("workers").topics[topic.topic_id].waiting(0).count == count)
+    hidden = delays.timer_topic_of(group("workers").group_id, topic.topic_id)
     await archive(client, hidden)
     response = await node.fetch(hidden, 0, partition=delays.lane_of(3_600_000), encodings=[ENCODING_MERGED])
     assert len(response.batches) == 20

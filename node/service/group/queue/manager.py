@@ -14,6 +14,7 @@ from typing import Any, Final, Protocol
 from quorumlog.node.base.refusal import Refusal, require
 from quorumlog.node.base.signal import Signal
 from quorumlog.node.base.yield_budget import SLICE_US, YieldBudget
+from quorumlog.node.machine.group import job_acks
 from quorumlog.node.machine.group.settled import Failure, Settled
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
@@ -136,6 +137,12 @@ class QueueManager:
         found = self.dispatcher(group_id)
         if found is None:
             return ""
+        if self._machine.groups.usage.settled >= job_acks.MAX_ALL_SETTLED and any(
+            len(settled) >= job_acks.FAIR_SETTLED
+            for each in found[0].group.topics.values()
+            for settled in each.settled.values()
+        ):
+            return "all queues together have reached the limit of the table queue_acks"
         return found[0].stop_reason(found[1]) or self._scheduling_problem(found[0])
 
     def _scheduling_problem(self, dispatcher: Dispatcher) -> str:
