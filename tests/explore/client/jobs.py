@@ -19,7 +19,7 @@ from quorumlog.backup.cluster_reader import ClusterReader
 from quorumlog.backup.maker import BackupMaker
 from quorumlog.backup.restorer import restore
 from quorumlog.backup.target import open_target
-from quorumlog.client import OutcomeUnknown
+from quorumlog.client import InvalidRequest, OutcomeUnknown
 from quorumlog.proto.dead_letters import Origin
 from quorumlog.proto.delays import PREFIX
 from quorumlog.raft.loop_guard import blocking_allowed
@@ -77,7 +77,7 @@ class Run:
         await asyncio.sleep(random.choice([0, 0.5, 2, 4]))
         async with self._lock:
             for each in sent:
-                if each.kind == "cancelled" and await self.log.cancel_job(QUEUE, *each.position):
+                if each.kind == "cancelled" and await self._cancel(each.position):
                     each.end("cancelled")
             await self._redrive()
         event = random.choice(self._events)
@@ -86,6 +86,14 @@ class Run:
         await getattr(self, "_" + event.replace(" ", "_"))()
         await asyncio.sleep(random.choice([0, 1, 10]))
         self._check_workers()
+
+    async def _cancel(self, position):
+        try:
+            return await self.log.cancel_job(QUEUE, *position)
+        except InvalidRequest:  # a recreated topic that no worker has read yet
+            if position[0] in {each.topic for each in (await self.log.describe_group(QUEUE)).partitions}:
+                raise
+            return False
 
     async def _send(self, kind):
         random, value = self._random, b"%d" % next(self._numbers)
