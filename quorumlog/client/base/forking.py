@@ -92,7 +92,7 @@ def check_made_here(made_in: int, what: str) -> None:
 
 
 def keep_in_children(owner: object) -> None:
-    """Keep forked children from destroying a connection. It must be in a reference cycle."""
+    """Keep forked children from destroying a connection or a channel, also once it is garbage in a cycle."""
     _owners.add(ref(owner, _owners.discard))
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -105,9 +106,7 @@ class Channels:
         options = [*self._options, (AUTHORITY, address), (_ATTEMPT_TIMEOUT, attempt_ms)]
         if shuffles:
             options.append(_SHUFFLE)
-        if self._credentials is None:
-            return grpc.aio.insecure_channel(target, options=options)
-        return grpc.aio.secure_channel(target, self._credentials, options=options)
+        return _channel(target, self._credentials, options)
 
     async def flush(self) -> None:
         """Wait for the events of cancelled calls. On a closed loop, they make the next loop print errors."""
@@ -118,7 +117,7 @@ class Channels:
 
     async def _pass_events(self) -> None:
         """Wait for the events that gRPC has queued. Those of a channel that never connects come last."""
-        async with grpc.aio.insecure_channel("localhost", options=self._options) as channel:
+        async with _channel("localhost", None, self._options) as channel:
             for _ in range(2):
                 await channel.wait_for_state_change(grpc.ChannelConnectivity.SHUTDOWN)
 
@@ -138,3 +137,15 @@ class Channels:
             self._tls.check(time.time())
             self._credentials = credentials(self._tls)
             self.stamp = stamp
+
+
+def _channel(
+    target: str, tls: grpc.ChannelCredentials | None, options: Sequence[tuple[str, object]]
+) -> grpc.aio.Channel:
+    """Return a channel that no forked child destroys. Even a closed one would wait for gRPC's threads."""
+    if tls is None:
+        channel = grpc.aio.insecure_channel(target, options=options)
+    else:
+        channel = grpc.aio.secure_channel(target, tls, options=options)
+    forking.keep_in_children(channel)
+    return channel

@@ -175,6 +175,16 @@ def work():
 print(forked(work, children))
 use(servers).close()
 """,
+    "nor of one that its parent had closed but not collected": """
+import gc, signal
+gc.disable()
+use(servers).close()
+def work():
+    signal.alarm(20)
+    gc.collect()
+    return 0
+print(forked(work, children))
+""",
     "threads of a child that was forked in C submit at once": """
 import ctypes, threading, time
 client = Client(servers)

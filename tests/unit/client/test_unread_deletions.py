@@ -308,7 +308,7 @@ def test_a_copy_that_begins_after_a_tombstone_was_removed_never_stops(compacted,
     delete_for_good(compacted, b"ada")
     assert copy(compacted, tmp_path / "copy") == []
     compacted.add_partitions("users", 2, force=True)
-    compacted.append("users", bytes(1000), key=b"joe", partition=1)  # enough for another compaction
+    compacted.alter_topic("users", max_compaction_lag="1s")  # a tombstone alone is too small for a compaction
     delete_for_good(compacted, b"joe", partition=1)
     assert copy(compacted, tmp_path / "copy") == []
 
