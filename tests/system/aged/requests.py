@@ -77,7 +77,7 @@ def _fields(times_ms):
     return {
         Method.RECORDS_PRODUCE: {"topic": HISTORY, "partition": 0, "records": [{"value": b"value"}]},
         Method.RECORDS_PRODUCE_STREAM: {"topic": HISTORY, "partition": 0, "records": [{"value": b"value"}]},
-        Method.RECORDS_CONSUME: {"topic": HISTORY, "offset": 22, "max_records": 10},
+        Method.RECORDS_CONSUME: {"topic": HISTORY, "partition": 0, "offset": 22, "max_records": 10},
         Method.RECORDS_CONSUME_STREAM: {"topic": "topic-0"},
         Method.PRODUCE: {"batches": [batch_of(HISTORY)]},
         Method.PRODUCE_STREAM: {"batches": [batch_of(HISTORY)]},
