@@ -153,8 +153,8 @@ REPLAY: Final[Sequence[Mutant]] = (
     ),
     _removal(
         "any-topic-of-that-name-holds-delayed-jobs",
-        "node/base/reserved_topics.py queue_id_of",
-        " or len(topic.partitions) != PARTITIONS",
+        "proto/delays.py queue_of",
+        " or partitions != PARTITIONS",
         "",
         "tests/unit/node/test_reserved_topics.py",
     ),

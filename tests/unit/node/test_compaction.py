@@ -14,6 +14,7 @@ from quorumlog.node import verify
 from quorumlog.node.cleaner import cleaner, planner, rewrite_process
 from quorumlog.node.cleaner.rewrite_process import run_rewrites
 from quorumlog.node.machine.machine import LogMachine
+from quorumlog.node.service.group.queue import control
 from quorumlog.storage.archive.request import RewriteFailed, RewriteRequest
 from quorumlog.storage.errors import Corrupt
 from tests.support.local_node import LocalNode
@@ -331,9 +332,9 @@ async def test_a_limit_of_the_whole_log_leaves_the_newest_records(
 
 
 @pytest.mark.parametrize("neighbours", [0, 1])
-async def test_a_job_that_is_redacted_in_hand_becomes_an_empty_dead_letter(
-    client: AsyncClient, neighbours: int
-) -> None:
+async def test_a_job_that_is_redacted_in_hand_becomes_an_empty_dead_letter(client, neighbours, monkeypatch):
+    """That happens if the job fails before the redaction has cancelled it."""
+    monkeypatch.setattr(control, "_ATTEMPTS", 0)
     await client.create_topic("jobs")
     await client.create_topic("dead")
     async with client.producer() as producer:

@@ -46,7 +46,10 @@ async def test_a_monitor_sees_the_lag_in_its_scope(clients):
 async def test_a_monitor_sees_neither_jobs_nor_their_errors(clients):
     ops, monitor = clients
     await ops.grant("monitor", ["describe"])
-    async with ops.queue("pay", group="payer", dead_letters="pay-dead", max_attempts=1) as queue:
+    async with ops.queue("pay", group="payer") as queue:
+        await queue.send(b"private")
+        await (await queue.next_job()).term("cannot parse: private")  # an event has this error
+        await ops.configure_group("payer", dead_letters="pay-dead", max_attempts=1)
         await queue.send(b"private")
         await (await queue.next_job()).nack(reason="cannot parse: private")
     assert "private" in str(await ops.describe_group("payer"))

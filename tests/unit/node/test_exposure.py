@@ -58,7 +58,12 @@ async def node_with_secrets(start_node, **settings):
         for name in ("cards", "dead"):
             await client.create_topic(name)
         await client.append("cards", b"secret value", key=b"secret key", headers={"secret": b"secret"})
-        async with client.queue("cards", group="pay", dead_letters="dead", max_attempts=1) as queue:
+        async with client.queue(
+            "cards", group="pay"
+        ) as queue:  # without dead letters, an event has the error
+            await (await queue.next_job()).term("cannot parse: secret value")
+            await client.configure_group("pay", dead_letters="dead", max_attempts=1)
+            await queue.send(b"secret value")
             await (await queue.next_job()).nack(reason="cannot parse: secret value")
         assert "secret" in str(await client.describe_group("pay"))
     return "127.0.0.1:" + node.node.http_address.rpartition(":")[2]
