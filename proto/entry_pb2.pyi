@@ -1171,7 +1171,7 @@ class ClockStep(_message.Message):
     def __init__(self, time_ms: _Optional[int] = ..., size_ms: _Optional[int] = ...) -> None: ...
 
 class TopicState(_message.Message):
-    __slots__ = ("topic_id", "name", "partitions", "created_ms", "settings", "thinned_at", "compacted_at", "restores", "written_at", "has_transactions", "has_grown", "delayed_ends", "has_dead_letters")
+    __slots__ = ("topic_id", "name", "partitions", "created_ms", "settings", "thinned_at", "compacted_at", "restores", "written_at", "has_transactions", "has_grown", "delayed_ends", "has_dead_letters", "undone_at")
     class DelayedEndsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1192,6 +1192,7 @@ class TopicState(_message.Message):
     HAS_GROWN_FIELD_NUMBER: _ClassVar[int]
     DELAYED_ENDS_FIELD_NUMBER: _ClassVar[int]
     HAS_DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
+    UNDONE_AT_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     name: str
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionState]
@@ -1205,7 +1206,8 @@ class TopicState(_message.Message):
     has_grown: bool
     delayed_ends: _containers.ScalarMap[int, int]
     has_dead_letters: bool
-    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionState, _Mapping]]] = ..., created_ms: _Optional[int] = ..., settings: _Optional[_Union[TopicSettings, _Mapping]] = ..., thinned_at: _Optional[int] = ..., compacted_at: _Optional[int] = ..., restores: _Optional[_Iterable[_Union[RestoredEnds, _Mapping]]] = ..., written_at: _Optional[int] = ..., has_transactions: bool = ..., has_grown: bool = ..., delayed_ends: _Optional[_Mapping[int, int]] = ..., has_dead_letters: bool = ...) -> None: ...
+    undone_at: int
+    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionState, _Mapping]]] = ..., created_ms: _Optional[int] = ..., settings: _Optional[_Union[TopicSettings, _Mapping]] = ..., thinned_at: _Optional[int] = ..., compacted_at: _Optional[int] = ..., restores: _Optional[_Iterable[_Union[RestoredEnds, _Mapping]]] = ..., written_at: _Optional[int] = ..., has_transactions: bool = ..., has_grown: bool = ..., delayed_ends: _Optional[_Mapping[int, int]] = ..., has_dead_letters: bool = ..., undone_at: _Optional[int] = ...) -> None: ...
 
 class RestoredEnds(_message.Message):
     __slots__ = ("raft_index", "ends")

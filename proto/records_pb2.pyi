@@ -33,7 +33,7 @@ class RecordHeader(_message.Message):
     def __init__(self, name: _Optional[str] = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class ProduceRecordsRequest(_message.Message):
-    __slots__ = ("topic", "records", "partition", "expected_end_offset", "producer_id", "sequence", "open_producer", "pipelined")
+    __slots__ = ("topic", "records", "partition", "expected_end_offset", "producer_id", "sequence", "open_producer", "pipelined", "conditional")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
@@ -42,6 +42,7 @@ class ProduceRecordsRequest(_message.Message):
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     OPEN_PRODUCER_FIELD_NUMBER: _ClassVar[int]
     PIPELINED_FIELD_NUMBER: _ClassVar[int]
+    CONDITIONAL_FIELD_NUMBER: _ClassVar[int]
     topic: str
     records: _containers.RepeatedCompositeFieldContainer[Record]
     partition: int
@@ -50,7 +51,16 @@ class ProduceRecordsRequest(_message.Message):
     sequence: int
     open_producer: bool
     pipelined: bool
-    def __init__(self, topic: _Optional[str] = ..., records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., partition: _Optional[int] = ..., expected_end_offset: _Optional[int] = ..., producer_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., open_producer: bool = ..., pipelined: bool = ...) -> None: ...
+    conditional: ConditionalRecords
+    def __init__(self, topic: _Optional[str] = ..., records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., partition: _Optional[int] = ..., expected_end_offset: _Optional[int] = ..., producer_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., open_producer: bool = ..., pipelined: bool = ..., conditional: _Optional[_Union[ConditionalRecords, _Mapping]] = ...) -> None: ...
+
+class ConditionalRecords(_message.Message):
+    __slots__ = ("records", "if_unchanged")
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    IF_UNCHANGED_FIELD_NUMBER: _ClassVar[int]
+    records: _containers.RepeatedCompositeFieldContainer[Record]
+    if_unchanged: Record
+    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., if_unchanged: _Optional[_Union[Record, _Mapping]] = ...) -> None: ...
 
 class ProduceRecordsResponse(_message.Message):
     __slots__ = ("positions", "token", "duplicate", "producer_id")
@@ -73,7 +83,7 @@ class RecordPosition(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class ConsumeRecordsRequest(_message.Message):
-    __slots__ = ("topic", "partition", "offset", "from_start", "from_end", "from_time_ms", "max_records", "max_wait_ms", "after", "allow_stale", "topic_id", "exact", "single_partition", "with_append_times", "linearizable", "require_current", "all_partitions", "cursor", "until_end", "key")
+    __slots__ = ("topic", "partition", "offset", "from_start", "from_end", "from_time_ms", "max_records", "max_wait_ms", "after", "allow_stale", "topic_id", "exact", "single_partition", "with_append_times", "linearizable", "require_current", "all_partitions", "cursor", "until_end", "key", "reverse")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -94,6 +104,7 @@ class ConsumeRecordsRequest(_message.Message):
     CURSOR_FIELD_NUMBER: _ClassVar[int]
     UNTIL_END_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
+    REVERSE_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     offset: int
@@ -114,10 +125,11 @@ class ConsumeRecordsRequest(_message.Message):
     cursor: str
     until_end: bool
     key: bytes
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., from_start: bool = ..., from_end: bool = ..., from_time_ms: _Optional[int] = ..., max_records: _Optional[int] = ..., max_wait_ms: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., allow_stale: bool = ..., topic_id: _Optional[int] = ..., exact: bool = ..., single_partition: bool = ..., with_append_times: bool = ..., linearizable: bool = ..., require_current: bool = ..., all_partitions: bool = ..., cursor: _Optional[str] = ..., until_end: bool = ..., key: _Optional[bytes] = ...) -> None: ...
+    reverse: bool
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., from_start: bool = ..., from_end: bool = ..., from_time_ms: _Optional[int] = ..., max_records: _Optional[int] = ..., max_wait_ms: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., allow_stale: bool = ..., topic_id: _Optional[int] = ..., exact: bool = ..., single_partition: bool = ..., with_append_times: bool = ..., linearizable: bool = ..., require_current: bool = ..., all_partitions: bool = ..., cursor: _Optional[str] = ..., until_end: bool = ..., key: _Optional[bytes] = ..., reverse: bool = ...) -> None: ...
 
 class ConsumeRecordsResponse(_message.Message):
-    __slots__ = ("records", "next_offset", "start_offset", "end_offset", "token", "topic_id", "partition_count", "has_append_times", "cursor", "caught_up", "key")
+    __slots__ = ("records", "next_offset", "start_offset", "end_offset", "token", "topic_id", "partition_count", "has_append_times", "cursor", "caught_up", "key", "in_log_order")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     START_OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -129,6 +141,7 @@ class ConsumeRecordsResponse(_message.Message):
     CURSOR_FIELD_NUMBER: _ClassVar[int]
     CAUGHT_UP_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
+    IN_LOG_ORDER_FIELD_NUMBER: _ClassVar[int]
     records: _containers.RepeatedCompositeFieldContainer[Record]
     next_offset: int
     start_offset: int
@@ -140,4 +153,5 @@ class ConsumeRecordsResponse(_message.Message):
     cursor: str
     caught_up: bool
     key: bytes
-    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., token: _Optional[bytes] = ..., topic_id: _Optional[int] = ..., partition_count: _Optional[int] = ..., has_append_times: bool = ..., cursor: _Optional[str] = ..., caught_up: bool = ..., key: _Optional[bytes] = ...) -> None: ...
+    in_log_order: bool
+    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., token: _Optional[bytes] = ..., topic_id: _Optional[int] = ..., partition_count: _Optional[int] = ..., has_append_times: bool = ..., cursor: _Optional[str] = ..., caught_up: bool = ..., key: _Optional[bytes] = ..., in_log_order: bool = ...) -> None: ...

@@ -223,7 +223,7 @@ class JobSettle(_message.Message):
     def __init__(self, group_id: _Optional[int] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., granted_at: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class TransactGuard(_message.Message):
-    __slots__ = ("topic", "topic_id", "partition", "next_offset", "key", "partition_count", "read")
+    __slots__ = ("topic", "topic_id", "partition", "next_offset", "key", "partition_count", "read", "newest")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
@@ -231,6 +231,7 @@ class TransactGuard(_message.Message):
     KEY_FIELD_NUMBER: _ClassVar[int]
     PARTITION_COUNT_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
+    NEWEST_FIELD_NUMBER: _ClassVar[int]
     topic: str
     topic_id: int
     partition: int
@@ -238,7 +239,20 @@ class TransactGuard(_message.Message):
     key: bytes
     partition_count: int
     read: ReadValue
-    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., next_offset: _Optional[int] = ..., key: _Optional[bytes] = ..., partition_count: _Optional[int] = ..., read: _Optional[_Union[ReadValue, _Mapping]] = ...) -> None: ...
+    newest: NewestRecord
+    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., next_offset: _Optional[int] = ..., key: _Optional[bytes] = ..., partition_count: _Optional[int] = ..., read: _Optional[_Union[ReadValue, _Mapping]] = ..., newest: _Optional[_Union[NewestRecord, _Mapping]] = ...) -> None: ...
+
+class NewestRecord(_message.Message):
+    __slots__ = ("partition", "offset", "append_time_ms", "or_tombstone")
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    APPEND_TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    OR_TOMBSTONE_FIELD_NUMBER: _ClassVar[int]
+    partition: int
+    offset: int
+    append_time_ms: int
+    or_tombstone: bool
+    def __init__(self, partition: _Optional[int] = ..., offset: _Optional[int] = ..., append_time_ms: _Optional[int] = ..., or_tombstone: bool = ...) -> None: ...
 
 class ReadValue(_message.Message):
     __slots__ = ("partition", "offset", "redacted_at")
@@ -617,14 +631,16 @@ class TrimTopicRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., starts: _Optional[_Iterable[_Union[PartitionOffset, _Mapping]]] = ..., topic_id: _Optional[int] = ...) -> None: ...
 
 class RedactRequest(_message.Message):
-    __slots__ = ("name", "records", "topic_id")
+    __slots__ = ("name", "records", "topic_id", "key")
     NAME_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
     name: str
     records: _containers.RepeatedCompositeFieldContainer[PartitionOffset]
     topic_id: int
-    def __init__(self, name: _Optional[str] = ..., records: _Optional[_Iterable[_Union[PartitionOffset, _Mapping]]] = ..., topic_id: _Optional[int] = ...) -> None: ...
+    key: bytes
+    def __init__(self, name: _Optional[str] = ..., records: _Optional[_Iterable[_Union[PartitionOffset, _Mapping]]] = ..., topic_id: _Optional[int] = ..., key: _Optional[bytes] = ...) -> None: ...
 
 class PartitionOffset(_message.Message):
     __slots__ = ("partition", "offset")
@@ -669,14 +685,16 @@ class ListTopicsRequest(_message.Message):
     def __init__(self, refused_index: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
 
 class TopicResponse(_message.Message):
-    __slots__ = ("topic", "token", "warnings")
+    __slots__ = ("topic", "token", "warnings", "redacted_count")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    REDACTED_COUNT_FIELD_NUMBER: _ClassVar[int]
     topic: TopicDescription
     token: bytes
     warnings: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, topic: _Optional[_Union[TopicDescription, _Mapping]] = ..., token: _Optional[bytes] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
+    redacted_count: int
+    def __init__(self, topic: _Optional[_Union[TopicDescription, _Mapping]] = ..., token: _Optional[bytes] = ..., warnings: _Optional[_Iterable[str]] = ..., redacted_count: _Optional[int] = ...) -> None: ...
 
 class ListTopicsResponse(_message.Message):
     __slots__ = ("topics", "token")
