@@ -62,6 +62,7 @@ from quorumlog.client.base.callback_lock import serializer_scope
 from quorumlog.client.base.callback_thread import CallbackThread
 from quorumlog.client.base.errors import (
     ClientClosed,
+    DeliveryTimeout,
     GuardFailed,
     OutcomeUnknown,
     QuorumlogError,
@@ -102,13 +103,16 @@ from quorumlog.client.producer.producer import ABORT_FLUSH_S, AsyncProducer
 from quorumlog.client.queue.job import AsyncJob
 from quorumlog.client.queue.queue import AsyncQueue
 from quorumlog.client.queue.view import QueuedRecord, QueuePart
+from quorumlog.client.reads.key_paging import KeyPage
 from quorumlog.client.reads.paging import OffsetRead, RecordPage
 from quorumlog.client.table.changes import Changes
 from quorumlog.client.table.follower import Found
 from quorumlog.client.table.store import TableEntry
 from quorumlog.client.table.table import AsyncTable
 from quorumlog.client.transaction.commit import TransactionResult
+from quorumlog.client.transaction.conditional_append import conditional_content
 from quorumlog.client.transaction.handling import Handler
+from quorumlog.client.transaction.newest import Newest
 from quorumlog.client.transaction.outbox import DELIVERY_TIMEOUT_MS, AsyncOutbox
 from quorumlog.client.transaction.processor import AsyncProcessor, ProcessorBatch
 from quorumlog.client.transaction.transaction import AsyncTransaction
@@ -717,14 +721,26 @@ class Transaction(Surface, Generic[K, V]):
         *,
         delay: str | dt.timedelta | None = None,
         at: dt.datetime | None = None,
+        if_unchanged: Newest | Literal[False] = False,
     ) -> None:
         """Add a record to the transaction. The first arguments are those of a producer's send().
 
         `delay`, `at`: every queue of the topic delivers the record only then, as with a queue's send().
+        `if_unchanged`: commit only if this is still the key's newest record, as for expect_newest().
 
         Raises RecordTooLarge, TransactionTooLarge, WrongType or InvalidRequest.
         """
-        self._transaction.send(topic, value, key, headers, partition, timestamp_ms, delay=delay, at=at)
+        self._transaction.send(
+            topic, value, key, headers, partition, timestamp_ms, delay=delay, at=at, if_unchanged=if_unchanged
+        )
+
+    def expect_newest(self, topic: str, key: K, record: Newest) -> None:
+        """Commit only if `record` is still the key's newest record. The transaction need not write that key.
+
+        Pass a Record from a read, the RecordMetadata of an append, or None if the key must have no record.
+        Otherwise leaving the block raises GuardFailed. Records of other keys never cause that.
+        """
+        self._transaction.expect_newest(topic, key, record)
 
     def expect_end(self, topic: str, partition: int, offset: int) -> None:
         """Commit only if the partition's end offset is still `offset`.
@@ -740,7 +756,7 @@ class Transaction(Surface, Generic[K, V]):
 
         Pass the offset up to which you have read. Leaving the block raises GuardFailed if the key was
         written, or if the nodes cannot tell: they track only recent keys, and only in topics with
-        `key_guards`.
+        `key_guards`. expect_newest() has neither limit.
 
         `key` and `offset` are required. Without `partition`, the guard is on the partition that gets the key.
         If you name one, and send() chooses another for the key, leaving the block raises InvalidRequest.
@@ -1420,6 +1436,7 @@ class Client(Surface):
         expected_end: int | None = None,
         *,
         topic_id: int | None = None,
+        if_unchanged: Newest | Literal[False] = False,
     ) -> RecordMetadata:
         """Append a record, wait for its acknowledgement, and return its position.
 
@@ -1427,7 +1444,16 @@ class Client(Surface):
         After the client's `append_timeout_ms` it raises DeliveryTimeout, whose `outcome_unknown` says whether
         the record may be stored. Concurrent calls are batched. For serializers, compression or bulk writes,
         create a producer().
+
+        `if_unchanged`: append only if this is still the key's newest record, and otherwise raise GuardFailed.
+        Pass a Record from a read, the RecordMetadata of an append, or None if the key must have no record. A
+        tombstone is a record. Writers of other keys never make it fail. False appends unconditionally.
         """
+        if if_unchanged is not False:
+            record = ProducerRecord(value, key, headers, partition, timestamp_ms)
+            content = conditional_content(topic, record, if_unchanged, expected_end, topic_id)
+            limit = WaitLimit(connection_of(self._client).options.append_timeout_ms, DeliveryTimeout)
+            return self._thread.call(self._client._append_if, content, limit=limit)
         producer = self._appender
         if producer is None or producer._producer._has_failed:
             # Threads that get here together each make one. All but the last are closed after their call.
@@ -1484,6 +1510,62 @@ class Client(Surface):
         read = OffsetRead(topic, offset, count, partition, from_node, consistency, after, topic_id)
         self._finish_read(read)
         return read.page()
+
+    def read_key(
+        self,
+        topic: str,
+        key: bytes,
+        *,
+        count: int = 1_000,
+        reverse: bool = False,
+        cursor: str | None = None,
+        from_node: str | None = None,
+        consistency: Consistency = "session",
+        after: After = None,
+    ) -> KeyPage:
+        """Return up to `count` records of a key, including tombstones, in the order of the log.
+
+        The page has fewer records if the key has no more, once it holds about 16 MiB, and before an error,
+        which the next call raises. A node's first read by key waits until it has indexed the topic.
+
+        `key`: at most 512 bytes.
+        `reverse`: begin with the newest record.
+        `cursor`: continue after an earlier page or consumer of this key and direction, on any replica.
+        `from_node`, `consistency`, `after`: as for read().
+        Raises OffsetOutOfRange if records after the cursor were trimmed, TopicReplaced if the cursor's topic
+        was recreated, and Unsupported if only nodes of 0.8.0 respond.
+        """
+        return self._thread.run(
+            self._client.read_key(
+                topic,
+                key,
+                count=count,
+                reverse=reverse,
+                cursor=cursor,
+                from_node=from_node,
+                consistency=consistency,
+                after=after,
+            ),
+            _reads(self._client),
+        )
+
+    def read_last(
+        self,
+        topic: str,
+        key: bytes,
+        *,
+        from_node: str | None = None,
+        consistency: Consistency = "session",
+        after: After = None,
+    ) -> Record | None:
+        """Return a key's newest record, which may be a tombstone, or None if it has no record.
+
+        Pass the result to append() as `if_unchanged`. The arguments and errors are those of read_key().
+        """
+        return self._thread.run(
+            self._client.read_last(topic, key, from_node=from_node, consistency=consistency, after=after),
+            _reads(self._client),
+        )
 
     def producer(
         self,

@@ -39,7 +39,8 @@ CHANGES = {
 }
 # The helper of the template that gives a generated method its WaitLimit. The first pattern that matches wins.
 LIMITS = {
-    r"Client\.(sum_segments|compare_replicas)|Consumer\.(start|subscribe|assign)|Table\.count": "_reads",
+    r"Client\.(sum_segments|compare_replicas|read_key|read_last)": "_reads",
+    r"Consumer\.(start|subscribe|assign)|Table\.count": "_reads",
     r"Client\.(trim_topic|seek_group|redrive_group)|Outbox\..*|Queue\.send": "_writes",
     r"Client\.((list|describe|check|measure|peek)_.*|status|diagnose|settings|members)": "_read",
     r"Client\.((beginning|end)_offsets|offsets_for_time|group_offsets_at)": "_read",

@@ -408,7 +408,7 @@ class TransferFailed(QuorumlogError):
 class GuardFailed(QuorumlogError):
     """A condition (guard) of the write does not hold, so nothing was written. Read again before retrying.
 
-    `expected` is the offset that you passed, and `actual` is the partition's current end offset.
+    For a condition on a partition, `expected` is the offset that you passed, and `actual` is its end offset.
     """
 
     code = "GUARD_FAILED"

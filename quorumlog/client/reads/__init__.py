@@ -1,7 +1,9 @@
-"""Reads by offset: read() and read_many(), which need no consumer.
+"""Reads by offset and by key, which use the node's Records service instead of a consumer's fetches.
 
-    paging.py   a read's checked arguments, and the page that it collects
-    reader.py   requests the records from a replica with Records/Consume, and names the errors
+    paging.py        a read's checked arguments, and the page that a read by offset collects
+    key_paging.py    the same for a read by key
+    key_position.py  where a read by key continues
+    reader.py        requests the records from a replica with Records/Consume, and names the errors
 
-The node decides which records a read returns, as it does for any caller of that method.
+The node decides which records a read returns, as it does for any caller of that service.
 """

@@ -1,4 +1,4 @@
-"""A read by offset in progress, and RecordPage, its result. No I/O."""
+"""A read in progress, and RecordPage, the result of one by offset. No I/O."""
 
 from __future__ import annotations
 
@@ -8,8 +8,16 @@ from typing import Final
 
 from quorumlog.client.base import arguments
 from quorumlog.client.base.records import Record
-from quorumlog.client.consumer.options import After, Consistency, check_from_node, consistency_of, token_of
+from quorumlog.client.consumer.options import (
+    After,
+    Consistency,
+    check_from_node,
+    consistency_of,
+    token_of,
+    tokens_for,
+)
 from quorumlog.proto.protocol import MIB
+from quorumlog.proto.records_private_pb2 import ConsumeRecordsRequest, ConsumeRecordsResponse
 
 # A page takes no further response once it holds this much, so that any count is safe to ask for.
 PAGE_BYTES: Final = 16 * MIB
@@ -33,26 +41,53 @@ class RecordPage:
         return len(self.records)
 
 
-class OffsetRead:
+class Read:
+    """What reads by offset and by key share: the replica, the consistency, and the records so far."""
+
+    __slots__ = ("_size", "after", "consistency", "from_node", "is_done", "left", "records", "seen", "topic")
+
+    def __init__(
+        self, topic: str, count: int, from_node: str | None, consistency: Consistency, after: After
+    ) -> None:
+        """Check the caller's arguments. Raises InvalidRequest."""
+        self.topic = arguments.topic_name(topic)
+        self.left = arguments.whole_number("count", count, 1, arguments.INT64_MAX)
+        check_from_node(from_node)
+        self.from_node = from_node or "any"
+        consistency_of(consistency)
+        self.consistency = consistency
+        self.after = token_of(after)
+        self.is_done = False
+        self.records: list[Record] = []
+        self.seen = b""  # the last response's token: another replica must not be behind it
+        self._size = 0
+
+    def request(self, session: bytes) -> ConsumeRecordsRequest:
+        """Return the next request. `session` is the client's token."""
+        return ConsumeRecordsRequest(
+            topic=self.topic,
+            max_records=min(self.left, arguments.UINT32_MAX),
+            with_append_times=True,
+            after=tokens_for(self.consistency, session, self.after, self.seen),
+            allow_stale=True,  # the connection sets `require_current`, as for any read
+            linearizable=self.consistency == "linearizable",
+        )
+
+    def take(self, response: ConsumeRecordsResponse, records: list[Record]) -> None:
+        """Take the response to request(), and its records."""
+        raise NotImplementedError
+
+    def _collect(self, records: Sequence[Record], size: int, *, is_at_end: bool) -> None:
+        self.records += records
+        self.left -= len(records)
+        self._size += size + _RECORD_BYTES * len(records) if records else 0
+        self.is_done = not self.left or is_at_end or self._size >= PAGE_BYTES
+
+
+class OffsetRead(Read):
     """One call of read() or read_many(). It collects responses until it is done."""
 
-    __slots__ = (
-        "_end_offset",
-        "_size",
-        "after",
-        "consistency",
-        "from_node",
-        "has_begun",
-        "is_done",
-        "is_exact",
-        "left",
-        "offset",
-        "partition",
-        "records",
-        "seen",
-        "topic",
-        "topic_id",
-    )
+    __slots__ = ("_end_offset", "has_begun", "is_exact", "offset", "partition", "topic_id")
 
     def __init__(
         self,
@@ -68,36 +103,35 @@ class OffsetRead:
         is_exact: bool = False,
     ) -> None:
         """Check the caller's arguments. Raises InvalidRequest."""
-        self.topic = arguments.topic_name(topic)
+        super().__init__(topic, count, from_node, consistency, after)
         self.offset = arguments.whole_number("offset", offset, 0, arguments.OFFSET_MAX)  # the next to read
-        self.left = arguments.whole_number("count", count, 1, arguments.INT64_MAX)
         self.partition = None if partition is None else arguments.partition_number(partition)
-        check_from_node(from_node)
-        self.from_node = from_node or "any"
-        consistency_of(consistency)
-        self.consistency = consistency
-        self.after = token_of(after)
         self.is_exact = is_exact
-        self.is_done = False
-        self.records: list[Record] = []
         # The caller's, or that of the first response, so that a page never mixes two topics of one name.
         self.topic_id = arguments.topic_id(topic_id)
         self.has_begun = False
-        self.seen = b""  # the last response's token: another replica must not be behind it
         self._end_offset = 0
-        self._size = 0
+
+    def request(self, session: bytes) -> ConsumeRecordsRequest:
+        request = super().request(session)
+        request.topic_id, request.offset, request.exact = self.topic_id, self.offset, self.is_exact
+        if self.partition is None and not self.has_begun:
+            request.single_partition = True
+        else:
+            request.partition = self.partition or 0
+        return request
+
+    def take(self, response: ConsumeRecordsResponse, records: list[Record]) -> None:
+        self.add(records, response.ByteSize(), response.topic_id, response.next_offset, response.end_offset)
 
     def add(
         self, records: Sequence[Record], size: int, topic_id: int, next_offset: int, end_offset: int
     ) -> None:
         """Take a response of `size` bytes, whose records are those from `offset` up to `next_offset`."""
-        self.records += records
-        self.left -= len(records)
         self.offset = next_offset
         self.topic_id, self.has_begun = topic_id, True
         self._end_offset = end_offset
-        self._size += size + _RECORD_BYTES * len(records)
-        self.is_done = not self.left or next_offset >= end_offset or self._size >= PAGE_BYTES
+        self._collect(records, size, is_at_end=next_offset >= end_offset)
 
     def page(self) -> RecordPage:
         """Return what has been collected."""

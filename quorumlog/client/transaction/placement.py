@@ -22,7 +22,12 @@ _Key: TypeAlias = tuple[str, bytes | None]  # a topic, and a record's key
 
 def is_unplaced(guard: TransactGuard) -> bool:
     """Return whether a guard has a key, and its partition is still to be chosen."""
-    return guard.HasField("key") and not guard.HasField("partition")
+    return _watches_partition(guard) and not guard.HasField("partition")
+
+
+def _watches_partition(guard: TransactGuard) -> bool:
+    """Return whether a guard is on a key in one partition. One on its newest record covers all of them."""
+    return guard.HasField("key") and not guard.HasField("newest")
 
 
 def placement(
@@ -34,7 +39,7 @@ def placement(
         choice.choose(sent.topic, sent.record.key, sent.partition, counts[sent.topic]) for sent in records
     ]
     written: dict[_Key, set[int]] = {
-        (guard.topic, guard.key): set() for guard in content.guards if guard.HasField("key")
+        (guard.topic, guard.key): set() for guard in content.guards if _watches_partition(guard)
     }
     if not written:
         return partitions, content.guards

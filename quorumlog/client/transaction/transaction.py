@@ -6,7 +6,7 @@ import asyncio
 import datetime as dt
 import time
 from types import TracebackType
-from typing import Any, Generic
+from typing import Any, Generic, Literal
 
 from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.arguments import HeadersArgument, Timestamp, delay_ms_of
@@ -19,6 +19,7 @@ from quorumlog.client.consumer.group.partitions import MemberPartitions
 from quorumlog.client.queue.job import AsyncJob
 from quorumlog.client.transaction.commit import TransactionOptions, TransactionResult, commit, result_of
 from quorumlog.client.transaction.content import Content
+from quorumlog.client.transaction.newest import Newest, newest_guard
 from quorumlog.client.transaction.transactor import Attempt, OutcomeExpired, Transactor
 from quorumlog.proto import service_pb2
 from quorumlog.proto.delays import Delay
@@ -112,10 +113,12 @@ class AsyncTransaction(Surface, Generic[K, V]):
         *,
         delay: str | dt.timedelta | None = None,
         at: dt.datetime | None = None,
+        if_unchanged: Newest | Literal[False] = False,
     ) -> None:
         """Add a record to the transaction. The first arguments are those of a producer's send().
 
         `delay`, `at`: every queue of the topic delivers the record only then, as with a queue's send().
+        `if_unchanged`: commit only if this is still the key's newest record, as for expect_newest().
 
         Raises RecordTooLarge, TransactionTooLarge, WrongType or InvalidRequest.
         """
@@ -125,9 +128,24 @@ class AsyncTransaction(Surface, Generic[K, V]):
         delay_ms = 0 if delay is None and at is None else delay_ms_of(delay, at, now_ms)
         if delay_ms:
             headers = (*(arguments.header_pairs(headers) if headers else ()), Delay(delay_ms, topic).header)
-        self._content.add(topic, *self._options.checked(value, key, headers, partition, timestamp_ms, now_ms))
+        checked = self._options.checked(value, key, headers, partition, timestamp_ms, now_ms)
+        guards = []
+        if if_unchanged is not False:
+            guards.append(newest_guard("if_unchanged", if_unchanged, topic, checked[1], key))
+        self._content.add(topic, *checked)
+        self._content.guards += guards
         if delay_ms:
             self._content.note_delay(topic, delay_ms)
+
+    def expect_newest(self, topic: str, key: K, record: Newest) -> None:
+        """Commit only if `record` is still the key's newest record. The transaction need not write that key.
+
+        Pass a Record from a read, the RecordMetadata of an append, or None if the key must have no record.
+        Otherwise leaving the block raises GuardFailed. Records of other keys never cause that.
+        """
+        self._check_open()
+        _, raw, *_ = self._options.checked(None, key, None, None, None, 0)
+        self._content.guards.append(newest_guard("record", record, arguments.topic_name(topic), raw, key))
 
     def expect_end(self, topic: str, partition: int, offset: int) -> None:
         """Commit only if the partition's end offset is still `offset`.
@@ -147,7 +165,7 @@ class AsyncTransaction(Surface, Generic[K, V]):
 
         Pass the offset up to which you have read. Leaving the block raises GuardFailed if the key was
         written, or if the nodes cannot tell: they track only recent keys, and only in topics with
-        `key_guards`.
+        `key_guards`. expect_newest() has neither limit.
 
         `key` and `offset` are required. Without `partition`, the guard is on the partition that gets the key.
         If you name one, and send() chooses another for the key, leaving the block raises InvalidRequest.

@@ -1,0 +1,78 @@
+"""A read by key in progress, and KeyPage, its result. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from quorumlog.client.base import arguments
+from quorumlog.client.base.errors import WrongType
+from quorumlog.client.base.records import Record
+from quorumlog.client.consumer.options import After, Consistency
+from quorumlog.client.reads.key_position import KeyPosition
+from quorumlog.client.reads.paging import Read
+from quorumlog.proto.records_private_pb2 import ConsumeRecordsRequest, ConsumeRecordsResponse
+
+
+@dataclass(frozen=True, slots=True)
+class KeyPage:
+    """Records of one key, from read_key(). Iterating over it yields the records."""
+
+    records: list[Record]  #: In the order of the log, or newest first with `reverse`.
+    cursor: str  #: Pass it as `cursor` to continue after these records, on any replica.
+    caught_up: bool  #: Whether the key had no further record. If False, the next page can still be empty.
+
+    def __iter__(self) -> Iterator[Record]:
+        return iter(self.records)
+
+    def __len__(self) -> int:
+        return len(self.records)
+
+
+class KeyRead(Read):
+    """One page of a key's records. It collects responses until it is done."""
+
+    __slots__ = ("is_caught_up", "key", "position", "start")
+
+    def __init__(
+        self,
+        topic: str,
+        key: bytes,
+        count: int,
+        position: KeyPosition,
+        from_node: str | None,
+        consistency: Consistency,
+        after: After,
+    ) -> None:
+        """Check the caller's arguments. Raises InvalidRequest."""
+        super().__init__(topic, count, from_node, consistency, after)
+        self.key = checked_key(key)
+        self.position = position
+        self.start: ConsumeRecordsRequest | None = None  # with the `start` for a read without a cursor
+        self.is_caught_up = False
+
+    def request(self, session: bytes) -> ConsumeRecordsRequest:
+        request = super().request(session)
+        request.key, request.reverse = self.key, self.position.reverse
+        if self.position.cursor:
+            request.cursor = self.position.cursor
+        elif self.start is not None:
+            request.MergeFrom(self.start)
+        return request
+
+    def take(self, response: ConsumeRecordsResponse, records: list[Record]) -> None:
+        new, self.position = self.position.advance(records, response.cursor)
+        self.is_caught_up = response.caught_up
+        self._collect(new, response.ByteSize(), is_at_end=response.caught_up)
+
+    def page(self) -> KeyPage:
+        """Return what has been collected."""
+        return KeyPage(self.records, str(self.position), self.is_caught_up)
+
+
+def checked_key(key: object) -> bytes:
+    """Return a key that must be present, as bytes. Raises WrongType."""
+    content = arguments.content("key", key)
+    if content is None:
+        raise WrongType("key: expected a key, got None")
+    return content
