@@ -21,6 +21,7 @@ LEADER: Final = "x-leader"  # trailing metadata: "node-id host:port"
 
 # Error metadata.
 RETRY_AFTER_MS: Final = "retry_after_ms"  # with BUSY: the request was shed, or exceeded a quota
+INDEXING: Final = "indexing"  # of BUSY: the node is building a key index, so a reader should keep waiting
 TOKEN: Final = "token"  # with a reason that reveals state: the session token of that state, as text
 STALENESS_MS: Final = "staleness_ms"  # with NOT_CAUGHT_UP: the node is too stale to serve reads
 

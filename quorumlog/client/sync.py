@@ -103,6 +103,7 @@ from quorumlog.client.producer.producer import ABORT_FLUSH_S, AsyncProducer
 from quorumlog.client.queue.job import AsyncJob
 from quorumlog.client.queue.queue import AsyncQueue
 from quorumlog.client.queue.view import QueuedRecord, QueuePart
+from quorumlog.client.reads.key_consumer import AsyncKeyConsumer
 from quorumlog.client.reads.key_paging import KeyPage
 from quorumlog.client.reads.paging import OffsetRead, RecordPage
 from quorumlog.client.table.changes import Changes
@@ -671,7 +672,105 @@ def _begin_loop(consumer: Consumer[Any, Any]) -> None:
     handover.is_looping = True
 
 
-def _let_go(thread: LoopThread, consumer: AsyncConsumer[Any, Any] | AsyncQueue[Any, Any]) -> None:
+class KeyConsumer(Surface, Generic[K, V], written_out=("getone", "getmany")):
+    """Reads the records of one key in the order of the log. Create it with Client.consumer(key=...).
+
+        with client.consumer("chats", key=b"room-7", start=-50) as consumer:
+            for record in consumer:
+                ...
+
+    A node sends it only this key's records. It continues on another replica if that node fails. Reads raise
+    UnknownTopic, OffsetOutOfRange if offsets that it had not passed were trimmed, DataDamaged, or
+    ConnectionFailed if no node responds. After DeserializationFailed, the next read skips the record.
+    """
+
+    def __init__(self, thread: LoopThread, consumer: AsyncKeyConsumer[K, V]) -> None:
+        self._thread = thread
+        self._consumer = consumer
+        weakref.finalize(self, _let_go, thread, consumer).atexit = False
+        forking.renew_in_children(self)
+
+    def _after_fork(self) -> None:
+        self._consumer._withdraw()  # they are the parent's; a read then raises ForkedClient
+
+    def __repr__(self) -> str:
+        return repr(self._consumer).replace(AsyncKeyConsumer.__name__, type(self).__name__, 1)
+
+    def __enter__(self) -> KeyConsumer[K, V]:
+        try:
+            self.start()
+        except BaseException:
+            self.close()
+            raise
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.close()
+
+    def __iter__(self) -> Iterator[Record[K, V]]:
+        forking.notice_fork()
+        return self
+
+    def __next__(self) -> Record[K, V]:
+        while True:
+            try:
+                for record in self._consumer._run.handover.unread:
+                    return record
+            except IndexError:  # none is queued
+                pass
+            try:
+                has_more = self._thread.call(self._consumer._hand_over, None)
+            except QuorumlogError as error:
+                shorten(error)
+                raise
+            if not has_more:
+                raise StopIteration
+
+    def start(self) -> None:
+        """Fix the start and the end. Entering the block or the first read calls this if you do not."""
+        self._thread.run(self._consumer.start(), _reads(self._consumer))
+
+    def close(self) -> None:
+        """Close the consumer. Its `cursor` stays valid."""
+        self._thread.end(self._consumer.close(), _must_run(self._consumer))
+
+    @property
+    def cursor(self) -> str | None:
+        """The position after the last record that was returned. Pass it as `cursor` to resume there.
+
+        It can be None until the first record is returned; then pass the same `start` again, too.
+        """
+        return self._consumer.cursor
+
+    @property
+    def finished(self) -> bool:
+        """Whether every record before the end has been returned. It is always False while following."""
+        return self._consumer.finished
+
+    def getone(self) -> Record[K, V]:
+        """Wait for the next record and return it. Raises ClientClosed at the consumer's end."""
+        forking.notice_fork()
+        for record in iter(self.__next__, None):
+            return record
+        raise ClientClosed("the consumer has reached its end")
+
+    def getmany(self, timeout_ms: int | None = None, max_records: int = 500) -> list[Record[K, V]]:
+        """Return up to `max_records` records, or [] if none arrives within `timeout_ms`.
+
+        The default timeout is 500 ms. With 0, the call returns only records that are already fetched.
+        """
+        forking.notice_fork()
+        count, wait_ms = count_of(max_records), WAIT_MS if timeout_ms is None else timeout_ms
+        if not self._consumer._run.handover.records:
+            self._thread.call(self._consumer._hand_over, wait_ms, limit=_reads(self._consumer))
+        return self._consumer._run.handover.give_records(count)
+
+
+def _let_go(
+    thread: LoopThread, consumer: AsyncConsumer[Any, Any] | AsyncKeyConsumer[Any, Any] | AsyncQueue[Any, Any]
+) -> None:
     """Close a consumer that was garbage-collected. Its last record does not count as processed."""
     if consumer._needs_closing and not thread.is_inherited:
         thread.begin(consumer._end())
@@ -1625,6 +1724,25 @@ class Client(Surface):
             ),
         )
 
+    @overload
+    def consumer(
+        self,
+        topic: str,
+        /,
+        *,
+        key: bytes,
+        cursor: str | None = None,
+        start: Start = "earliest",
+        end: Literal["latest"] | None = None,
+        reverse: bool = False,
+        from_node: str | None = None,
+        consistency: Consistency = "session",
+        after: After = None,
+        key_deserializer: Callable[[bytes], K] | None = None,
+        value_deserializer: Callable[[bytes], V] | None = None,
+    ) -> KeyConsumer[K, V]: ...
+
+    @overload
     def consumer(
         self,
         *topics: str | re.Pattern[str],
@@ -1651,7 +1769,37 @@ class Client(Surface):
         on_gap: OnGap | None = None,
         offsets: OffsetStore | None = None,
         config: Mapping[str, Any] | None = None,
-    ) -> Consumer[K, V]:
+    ) -> Consumer[K, V]: ...
+
+    def consumer(
+        self,
+        *topics: str | re.Pattern[str],
+        key: bytes | Literal[False] = False,
+        cursor: str | None = None,
+        partitions: Sequence[int] | None = None,
+        start: Start = "earliest",
+        end: End = None,
+        from_node: str | None = None,
+        consistency: Consistency = "session",
+        after: After = None,
+        max_buffered_bytes: int = 16 * MIB,
+        max_fetch_bytes: int = MIB,
+        reverse: bool = False,
+        strict: bool = True,
+        key_deserializer: Callable[[bytes], K] | None = None,
+        value_deserializer: Callable[[bytes], V] | None = None,
+        group: str | None = None,
+        instance_id: str = "",
+        commit: Commit = "after",
+        commit_interval_ms: int = 5_000,
+        session_timeout_ms: int = 30_000,
+        on_assigned: OnPartitions | None = None,
+        on_revoked: OnPartitions | None = None,
+        on_lost: OnPartitions | None = None,
+        on_gap: OnGap | None = None,
+        offsets: OffsetStore | None = None,
+        config: Mapping[str, Any] | None = None,
+    ) -> Consumer[K, V] | KeyConsumer[K, V]:
         """Create a new Consumer of `topics`. Without topics, call its assign() or subscribe().
 
         `partitions`: the partition numbers to read; None reads all. Without `end`, that includes partitions
@@ -1678,6 +1826,12 @@ class Client(Surface):
         None.
         `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
 
+        With `key`, the result is a KeyConsumer, which replays and then follows that key of one topic in
+        the order of the log. Its `start` is "earliest", "latest", a time, an age, or -N for the key's last N
+        records, and its `end` is None or "latest". It has no group, partitions or buffer sizes.
+
+        `cursor`: with `key`, resume at the `cursor` of an earlier consumer or page, instead of at `start`.
+
         With `group`, the consumer joins that consumer group, which assigns each partition to one member and
         stores the committed offsets. `start` then applies only to a new group, and never overrides a
         committed offset. A topic may be a pattern such as "orders.*", or a compiled regular expression for
@@ -1701,35 +1855,38 @@ class Client(Surface):
         `offsets`: stores the group's offsets in your own database; see SqlOffsets.
         Raises UnknownOption, which suggests the closest valid name.
         """
-        return Consumer(
-            self._thread,
-            self._client.consumer(
-                *topics,
-                partitions=partitions,
-                start=start,
-                end=end,
-                from_node=from_node,
-                consistency=consistency,
-                after=after,
-                max_buffered_bytes=max_buffered_bytes,
-                max_fetch_bytes=max_fetch_bytes,
-                reverse=reverse,
-                strict=strict,
-                key_deserializer=key_deserializer,
-                value_deserializer=value_deserializer,
-                group=group,
-                instance_id=instance_id,
-                commit=commit,
-                commit_interval_ms=commit_interval_ms,
-                session_timeout_ms=session_timeout_ms,
-                on_assigned=on_assigned,
-                on_revoked=on_revoked,
-                on_lost=on_lost,
-                on_gap=on_gap,
-                offsets=offsets,
-                config=config,
-            ),
+        create: Callable[..., AsyncConsumer[K, V] | AsyncKeyConsumer[K, V]] = self._client.consumer
+        consumer = create(
+            *topics,
+            key=key,
+            cursor=cursor,
+            partitions=partitions,
+            start=start,
+            end=end,
+            from_node=from_node,
+            consistency=consistency,
+            after=after,
+            max_buffered_bytes=max_buffered_bytes,
+            max_fetch_bytes=max_fetch_bytes,
+            reverse=reverse,
+            strict=strict,
+            key_deserializer=key_deserializer,
+            value_deserializer=value_deserializer,
+            group=group,
+            instance_id=instance_id,
+            commit=commit,
+            commit_interval_ms=commit_interval_ms,
+            session_timeout_ms=session_timeout_ms,
+            on_assigned=on_assigned,
+            on_revoked=on_revoked,
+            on_lost=on_lost,
+            on_gap=on_gap,
+            offsets=offsets,
+            config=config,
         )
+        if isinstance(consumer, AsyncKeyConsumer):
+            return KeyConsumer(self._thread, consumer)
+        return Consumer(self._thread, consumer)
 
     def scan(
         self,

@@ -23,6 +23,7 @@ TEMPLATE = CLIENT / "sync.py.in"
 TWINS = {
     "Producer": ["producer/producer.py"],
     "Consumer": ["consumer/consumer.py"],
+    "KeyConsumer": ["reads/key_consumer.py"],
     "Transaction": ["transaction/transaction.py"],
     "Outbox": ["transaction/outbox.py"],
     "Processor": ["transaction/processor.py"],
@@ -36,6 +37,8 @@ CHANGES = {
     r"\basync (def|with|for)\b": r"\1",
     r"\bawait ": "",
     r"\bAsync(Client|Producer|Consumer|Transaction|Outbox|Processor|Queue|Job|Table|Scan|Iterator)\b": r"\1",
+    r"\b(a)n AsyncKeyConsumer\b": r"\1 KeyConsumer",
+    r"\bAsyncKeyConsumer\b": "KeyConsumer",
 }
 # The helper of the template that gives a generated method its WaitLimit. The first pattern that matches wins.
 LIMITS = {

@@ -4,6 +4,9 @@
     key_paging.py    the same for a read by key
     key_position.py  where a read by key continues
     reader.py        requests the records from a replica with Records/Consume, and names the errors
+    key_stream.py    follows a key with Records/ConsumeStream
+    key_source.py    fetches a key's records between a consumer's start and end
+    key_consumer.py  AsyncKeyConsumer, which hands them to the application
 
 The node decides which records a read returns, as it does for any caller of that service.
 """

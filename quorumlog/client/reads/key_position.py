@@ -5,7 +5,8 @@ position is the cursor before that response, and the last offset that it has ret
 
     CURSOR                 a node's cursor, unchanged
     CURSOR~f_0-17_2-5      it has also returned partition 0 up to offset 17, and partition 2 up to offset 5
-    CURSOR~r_0-17          in reverse, it has also returned partition 0 down to offset 17
+    CURSOR~r               in reverse; without the mark, a forward read would silently turn around
+    CURSOR~r_0-17          in reverse, and it has also returned partition 0 down to offset 17
 
 Unlike a number of records, offsets stay correct after a redaction or a compaction.
 """
@@ -21,7 +22,7 @@ from quorumlog.client.base.arguments import shown
 from quorumlog.client.base.errors import InvalidRequest, WrongType
 from quorumlog.client.base.records import Record
 
-_TEXT: Final = re.compile(r"([\w.-]+)(?:~([fr])((?:_\d{1,9}-\d{1,19})+))?", re.ASCII)
+_TEXT: Final = re.compile(r"([\w.-]+)(?:~([fr])((?:_\d{1,9}-\d{1,19})*))?", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +50,7 @@ class KeyPosition:
         return cls(reverse, cursor, {int(partition): int(offset) for partition, offset in pairs})
 
     def __str__(self) -> str:
-        if not self.returned:
+        if not (self.returned or (self.reverse and self.cursor)):
             return self.cursor
         returned = "".join(f"_{partition}-{offset}" for partition, offset in self.returned.items())
         return f"{self.cursor}~{'r' if self.reverse else 'f'}{returned}"

@@ -44,7 +44,18 @@ class RecordPage:
 class Read:
     """What reads by offset and by key share: the replica, the consistency, and the records so far."""
 
-    __slots__ = ("_size", "after", "consistency", "from_node", "is_done", "left", "records", "seen", "topic")
+    __slots__ = (
+        "_size",
+        "after",
+        "consistency",
+        "from_node",
+        "is_done",
+        "is_indexing",
+        "left",
+        "records",
+        "seen",
+        "topic",
+    )
 
     def __init__(
         self, topic: str, count: int, from_node: str | None, consistency: Consistency, after: After
@@ -58,6 +69,9 @@ class Read:
         self.consistency = consistency
         self.after = token_of(after)
         self.is_done = False
+        self.is_indexing = (
+            False  # a node has refused the current request only because it is indexing the topic
+        )
         self.records: list[Record] = []
         self.seen = b""  # the last response's token: another replica must not be behind it
         self._size = 0

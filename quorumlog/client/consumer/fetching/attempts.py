@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any, Final
 
 from quorumlog.client.base import errors
@@ -64,19 +64,23 @@ class Fetching:
             await stream.read()
             raise lost(target.address, "the node closed the stream")
 
-    @contextmanager
-    def noting_failures(self, target: Target) -> Iterator[None]:
-        """Record errors in the `with` block as failures of this node, so that retries prefer another."""
-        try:
-            yield
-        except TimeoutError:
-            cause = "request timed out"
-            error = errors.Timeout(cause, attempts=[Attempt(target.address, cause)])
-            self.connection.record_failure(target, error)
-            raise error from None
-        except QuorumlogError as error:
-            self.connection.record_failure(target, error)
-            raise
+    def noting_failures(self, target: Target) -> AbstractContextManager[None]:
+        return noting_failures(self.connection, target)
+
+
+@contextmanager
+def noting_failures(connection: Connection, target: Target) -> Iterator[None]:
+    """Record errors in the `with` block as failures of this node, so that retries prefer another."""
+    try:
+        yield
+    except TimeoutError:
+        cause = "request timed out"
+        error = errors.Timeout(cause, attempts=[Attempt(target.address, cause)])
+        connection.record_failure(target, error)
+        raise error from None
+    except QuorumlogError as error:
+        connection.record_failure(target, error)
+        raise
 
 
 class Attempts:
