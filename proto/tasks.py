@@ -27,6 +27,7 @@ class NodeDuty(enum.StrEnum):
     READ_PROBE = enum.auto()
     READ_WATCH = enum.auto()
     CATALOGUE = enum.auto()
+    KEY_INDEXES = enum.auto()
     TIERING_MONITOR = enum.auto()
     BUCKET_CHECK = enum.auto()
     KEY_MONITOR = enum.auto()

@@ -147,6 +147,10 @@ class ProposalSet:
         heapq.heappush(self._deadlines, (deadline, next(self._order), pending))
         return pending
 
+    def head(self) -> list[Proposal]:
+        """Return the only queued commands that would precede one without an owner, if it were offered now."""
+        return [each.proposal for each in (*self._returned, *self._queue.of("")) if not each.done]
+
     def has_capacity(self, owner: str, size: int) -> bool:
         """Return whether the client `owner` may queue a command of this size now."""
         queue = self._queue

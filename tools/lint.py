@@ -55,6 +55,7 @@ _CONVERTERS: Final = frozenset(
 )
 _BUDGET: Final = re.compile(r"permit\.(spend|run)|permit: Permit|\.allowance\b")
 UNBUDGETED: Final = {
+    "node/service/appending/key_writes.py:_has_any": "key_conditions.py budgets each entry",
     "node/reading/batch_loader.py:merged": "merging small batches costs less than sending each",
     "node/reading/batch_loader.py:merged_window": "likewise",
     "node/reading/batch_loader.py:_redact": "only a batch with a redacted record, until it is rewritten",

@@ -38,6 +38,16 @@ class Leadership:
         self._term = consensus.term
         self._leads = consensus.is_leader
 
+    def check(self) -> None:
+        """Raise NotLeader unless this node believes that it has led since this object was created."""
+        consensus = self._consensus
+        if not (self._leads and consensus.is_leader and consensus.term == self._term):
+            raise (
+                NotLeader(None, None, consensus.term)
+                if consensus.role is Role.LEADER
+                else not_leader(consensus)
+            )
+
     async def confirm(self, timeout_s: float) -> None:
         """Wait until a majority confirms that this node has been the leader since this object was created.
 

@@ -36,6 +36,7 @@ class MemorySizes:
     raft_recent: int
     segment_indexes: int
     record_indexes: int  # for reads by offset; about a 150th of the batches that they cover
+    key_entries: int  # of key indexes, while a full disk keeps them from their files
     stream_window: int | None  # what a client may send on an unread gRPC stream; None: gRPC tunes it
     socket_buffer: int | None  # the same for a socket, which cgroup v2 counts; None: the kernel tunes it
     has_one_heap: bool  # for all threads, which then share freed memory but also a lock
@@ -56,6 +57,7 @@ class MemorySizes:
             raft_recent=usable // 32,
             segment_indexes=usable // 32,
             record_indexes=usable // 32,
+            key_entries=usable // 32,
             stream_window=window if memory_bytes < _FREE_WINDOWS_BYTES else None,
             socket_buffer=window if memory_bytes < _FULL_BYTES else None,
             has_one_heap=memory_bytes < _FULL_BYTES,

@@ -111,6 +111,9 @@ MEANINGS: Final[Mapping[str, str]] = {
     "fetch.cannot_serve_a_malformed_batch_erase_it_with": (
         "A Kafka consumer has reached a malformed batch. Redact the batch."
     ),
+    "file_store.cannot_delete_key_index_file": (
+        "An obsolete file in key-index/ is left until the next start. It may be deleted by hand."
+    ),
     "follower.replacing_conflicting_entries_from_index": (
         "A new leader's entries replace uncommitted ones on this node."
     ),
@@ -305,6 +308,8 @@ MEANINGS: Final[Mapping[str, str]] = {
     "tls.the_certificate_of_node_is_valid_until": (
         "The node has loaded its certificate. This is a warning if it expires soon."
     ),
+    "topic_index.key_index_stays_in_memory": "A file of a key index could not be written. The node retries.",
+    "topic_index.rebuilding_a_key_index": "A file of a key index is corrupt. Its records are scanned again.",
     "transaction_timer.aborted_the_transaction_of_which_timed_out": (
         "A Kafka transaction was open for longer than its timeout."
     ),

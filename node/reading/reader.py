@@ -186,15 +186,16 @@ class Reader:
         waits: bool = True,
         max_batches: int = MAX_BATCHES,
         on_lost: OnLost | None = None,
+        end: int | None = None,
     ) -> Selection:
         """Return a partition's batches, starting with the one that holds `offset`; none at the end.
 
+        Batches that begin at or after `end` are left out.
         Remote batches are downloaded first, so that no caller holds buffer space while the store is slow.
         Raises Refusal if the offset is out of range, or lost without `on_lost`; Corrupt; StoreUnavailable.
         """
-        lookup = partial(
-            self._select, place, offset, max_bytes, isolation, min(max_batches, MAX_BATCHES), on_lost
-        )
+        max_batches = min(max_batches, MAX_BATCHES if end is None else min(end - offset, MAX_BATCHES))
+        lookup = partial(self._select, place, offset, max_bytes, isolation, max_batches, on_lost, end)
         return await self.look_up(lookup, waits=waits)
 
     async def select_rows(self, place: TopicPartition, offset: int, isolation: Isolation) -> Selection:
@@ -319,12 +320,14 @@ class Reader:
         isolation: Isolation,
         max_batches: int = MAX_BATCHES,
         on_lost: OnLost | None = None,
+        stop: int | None = None,
         *,
         with_bodies: bool = True,
     ) -> Selection:
         newest = self._newest
         if (
             newest is not None
+            and stop is None
             and self._is_same(newest, place, offset, isolation)
             and newest.on_lost is on_lost
             and newest.body_bytes <= max_bytes
@@ -332,7 +335,7 @@ class Reader:
             return newest
         self.check_offset(place, offset)
         partition = place.partition
-        end = isolation.end_of(partition)
+        end = isolation.end_of(partition) if stop is None else min(stop, isolation.end_of(partition))
         lost_records = self._machine.lost_records
         if lost_records.gaps and (gap := lost_records.next_gap(place.key, offset)):
             if offset in gap:

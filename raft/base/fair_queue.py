@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Generic, Protocol, TypeVar
 
 
@@ -37,6 +37,10 @@ class FairQueue(Generic[_Item]):
         """Yield all items, owner by owner."""
         for queue in self._queues.values():
             yield from queue
+
+    def of(self, owner: str) -> Iterable[_Item]:
+        """Return an owner's items, in their order."""
+        return self._queues.get(owner, ())
 
     def held_by(self, owner: str) -> int:
         """Return how many bytes an owner has in the queue."""

@@ -94,7 +94,6 @@ class EventStreams:
             else:
                 read.check_idle()
                 await call.exchange.write(_event(b"position", self._id(read)))
-            read.reported()
         await call.exchange.write(_event(b"end", self._id(read)))
 
     async def _open(self, request: ConsumeRecordsRequest, call: EventCall) -> TopicRead:

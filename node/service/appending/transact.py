@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
@@ -20,6 +21,7 @@ from quorumlog.node.requests.admission import Admission, Route
 from quorumlog.node.requests.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.appending.append_request import BATCH_US, AppendRequest
 from quorumlog.node.service.appending.first_results import stored_batches, stored_transaction
+from quorumlog.node.service.appending.key_conditions import KeyCondition, KeyConditions
 from quorumlog.node.service.appending.moved_keys import checked_partition_count
 from quorumlog.node.service.appending.redacted_values import check_read_value
 from quorumlog.node.service.authorization import hiding_names, require_topic
@@ -27,10 +29,11 @@ from quorumlog.node.service.group.manager import group_of
 from quorumlog.node.service.group.queue.ack_batcher import AckTarget
 from quorumlog.node.service.group.requests import offsets_of
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import TRANSACTION_BATCHES_MAX, TRANSACTION_BYTES_MAX
 from quorumlog.proto.reason import Reason
-from quorumlog.raft.base.proposal import Committed
+from quorumlog.raft.base.proposal import Committed, Proposal
 
 _MIB: Final = 1 << 20
 
@@ -45,6 +48,7 @@ class TransactService:
         self._router = router
         self._limits = limits
         self._admission = admission
+        self._key_conditions = KeyConditions(raft_group)
 
     @handles(Method.TRANSACT)
     async def transact(self, raw: bytes, call: Call) -> bytes:
@@ -70,6 +74,7 @@ class TransactService:
         budget = YieldBudget()
         appends = [await self._append(request, batch, call, budget, records) for batch in request.batches]
         guards = [self._guard(guard, call) for guard in request.guards]
+        conditions = [self._condition(guard) for guard in request.guards if guard.HasField("newest")]
         self._cover_moved_keys(request.guards, guards)
         transaction = entry_pb2.Transaction(
             producer_id=request.producer_id,
@@ -90,9 +95,30 @@ class TransactService:
         proposal = proposal_of(self._raft_group, operations, bodies, owner=call.owner)
         tracer = self._raft_group.tracer
         spans = None if tracer is None else tracer.transact(request)
-        proposing = self._raft_group.consensus.propose(proposal, left_s)
-        committed = await call.writes.follow(proposing if spans is None else spans.follow(0, proposing))
+
+        async def propose(proposal: Proposal, left_s: float) -> Committed:
+            proposing = self._raft_group.consensus.begin(proposal, left_s)
+            return await call.writes.follow(proposing if spans is None else spans.follow(0, proposing))
+
+        try:
+            if conditions:
+                deadline = Deadline.after(left_s, asyncio.get_running_loop().time)
+                committed = await self._key_conditions.submit(conditions, proposal, deadline, propose)
+            else:
+                committed = await propose(proposal, left_s)
+        except Refusal:
+            # The state machine recognizes a retry before it checks guards, but this one was not proposed.
+            if conditions and (first := await find_first()) is not None:
+                return first
+            raise
         return self._response(committed, len(guards), len(appends)).SerializeToString()
+
+    def _condition(self, guard: service_pb2.TransactGuard) -> KeyCondition:
+        if not guard.HasField("key") or guard.HasField("partition"):
+            raise Refusal(Reason.BAD_REQUEST, "guards: `newest` needs a key, and no partition")
+        return KeyCondition(
+            self._raft_group.reader.topic(guard.topic, guard.topic_id), guard.key, guard.newest
+        )
 
     async def _first_response(self, request: service_pb2.TransactRequest, call: Call) -> bytes | None:
         transacted = stored_transaction(self._raft_group, request)
@@ -131,7 +157,7 @@ class TransactService:
         place = self._raft_group.reader.place(guard.topic, guard.partition, guard.topic_id)
         if guard.HasField("read"):
             check_read_value(self._raft_group.machine, place.topic, guard.read)
-        if guard.HasField("key"):
+        if guard.HasField("key") and not guard.HasField("newest"):
             if not guard.HasField("partition"):
                 raise Refusal(Reason.BAD_REQUEST, "guards: a guard on a key needs a partition")
             encryption = self._raft_group.encryption

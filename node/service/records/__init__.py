@@ -15,6 +15,7 @@ It only converts. Grants, quotas, limits, routing, deduplication and consistency
     start.py            where a read starts
     cursor.py           a read's position as text
     pager.py            the next records of one or all partitions
+    key_pager.py        the next records of one key
     log_order.py        the order of a whole-topic stream's pages
     immediate.py        the selection for a read that has nothing to wait for
     unpacking.py        batches to records

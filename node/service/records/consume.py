@@ -12,6 +12,7 @@ from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.node.requests.call import Call, StreamCall, deadline_of, handles, parse
 from quorumlog.node.service.records.cursor import Cursor
 from quorumlog.node.service.records.immediate import select_immediately
+from quorumlog.node.service.records.key_pager import still_searching
 from quorumlog.node.service.records.log_order import LogOrder
 from quorumlog.node.service.records.pager import RECORDS_MAX, Draft, Pager, max_records
 from quorumlog.node.service.records.start import (
@@ -60,8 +61,12 @@ class RecordConsumeService:
         request = await parse(ConsumeRecordsRequest, raw)
         check_streamable(request)
         read = await start_read(self._reads, request, call)
+        if read.is_reverse and not request.until_end:
+            raise Refusal(
+                Reason.BAD_REQUEST, "reverse: it ends at the oldest record, so a stream needs `until_end`"
+            )
         # Small pages cover too little of the log to share a read.
-        if read.partition is not None or max_records(request) < RECORDS_MAX:
+        if read.partition is not None or read.key is not None or max_records(request) < RECORDS_MAX:
             await self._stream(read, request, call, None)
             return
         order = LogOrder(self._reads, read)
@@ -135,12 +140,10 @@ class RecordConsumeService:
                 raise _no_record(read.place(request.partition), request.offset)
             if draft.response.records or (skipping.is_over and waiting.is_over):
                 break
-            if draft.scanned_bytes and read.quota.is_exceeded:
-                break
-            if waiting.is_over and read.can_share_scan:  # on a busy topic, it would chase the end
-                break
             await read.call.reserve(0)  # frees the space of these batches, because the read may wait now
             await yield_now()
+        if read.is_reverse and not (draft.response.records or read.is_caught_up or request.until_end):
+            raise still_searching(read)
         if order is not None and read.is_caught_up:
             order.release()
         if request.exact and not draft.response.records:
@@ -163,8 +166,7 @@ class RecordConsumeService:
             response.caught_up = read.is_caught_up
             response.cursor = str(Cursor.of(self._machine.birth_id, read))
         if read.key is not None:
-            response.key = read.key
-            read.reported()
+            response.key, response.in_log_order = read.key, True
         response.token = token_at(self._machine, self._machine.applied_index)
         response.topic_id = topic.topic_id
         response.partition_count = len(topic.partitions)

@@ -5,6 +5,7 @@
     CRC_CLUSTER.TOPIC.all.7-0-12.1    with a checksum, and the partition whose turn is next, unless that is 0
     CLUSTER.TOPIC.all.7-00-012        a leading zero marks a partition that the read has not begun
     kKEY.CLUSTER.TOPIC.all.7-0-12     the read follows one key, which is in URL-safe base64
+    rKEY.CLUSTER.TOPIC.all.7-0-12     the same in reverse: it continues before these offsets
 
 The first two are the ids of event streams. Clients store cursors, so every form stays valid.
 Other cursors start with a checksum, because one that is cut short would be a valid, earlier position.
@@ -35,7 +36,7 @@ _KEY: Final = f"[A-Za-z0-9_-]{{0,{-(-KEY_BYTES_MAX * 4 // 3)}}}"
 _OFFSET: Final = "[0-9]{1,19}"  # it fits 64 bits
 # Every part is bounded, so a cursor has at most 21 kB, and longer text is not even scanned.
 PATTERN: Final = re.compile(
-    rf"([0-9a-f]{{8}}_)?(?:k({_KEY})\.)?"
+    rf"([0-9a-f]{{8}}_)?(?:([kr])({_KEY})\.)?"
     rf"([0-9a-f]{{32}}|)\.([1-9][0-9]{{0,18}})\.(?:([0-9]{{1,9}})\.({_OFFSET})|"
     rf"{_ALL}\.({_OFFSET}(?:-{_OFFSET}){{0,{MAX_PARTITIONS_PER_TOPIC - 1}}})(?:\.([0-9]{{1,9}}))?)"
 )
@@ -52,13 +53,23 @@ class Cursor:
     turn: int = 0  # it travels with the reader, so that separate calls on any nodes starve no partition
     unbegun: frozenset[int] = frozenset()  # the partitions that start at their oldest record, if it is later
     key: bytes | None = None
+    is_reverse: bool = False
 
     @classmethod
     def of(cls, cluster_id: bytes, read: TopicRead) -> Cursor:
         """Return the position of a read."""
         offsets = list(read.offsets.values())
         unbegun = frozenset(read.unbegun)
-        return cls(cluster_id, read.topic.topic_id, read.partition, offsets, read.turn, unbegun, read.key)
+        return cls(
+            cluster_id,
+            read.topic.topic_id,
+            read.partition,
+            offsets,
+            read.turn,
+            unbegun,
+            read.key,
+            read.is_reverse,
+        )
 
     @classmethod
     def parse(cls, text: str, field: str = "cursor") -> Cursor:
@@ -66,15 +77,25 @@ class Cursor:
         match = PATTERN.fullmatch(text)
         if match is None:
             raise _malformed(field)
-        checksum, key_text, cluster_id, topic_id, partition, offset, offsets, turn = match.groups()
+        checksum, direction, key_text, cluster_id, topic_id, partition, offset, offsets, turn = match.groups()
         if checksum and checksum != _checksum(text.removeprefix(checksum)):
             raise _malformed(field)
         ids = bytes.fromhex(cluster_id), int(topic_id)
         key = None if key_text is None else _decoded(key_text, field)
         if partition:
-            return cls(*ids, int(partition), [int(offset)], 0, _marked([offset], int(partition)), key)
+            return cls(
+                *ids,
+                int(partition),
+                [int(offset)],
+                0,
+                _marked([offset], int(partition)),
+                key,
+                direction == "r",
+            )
         texts = offsets.split("-")
-        cursor = cls(*ids, None, list(map(int, texts)), int(turn or 0), _marked(texts, 0), key)
+        cursor = cls(
+            *ids, None, list(map(int, texts)), int(turn or 0), _marked(texts, 0), key, direction == "r"
+        )
         if cursor.turn > cursor.last_partition:
             raise _malformed(field)
         return cursor
@@ -102,7 +123,7 @@ class Cursor:
 
     @property
     def _head(self) -> str:
-        key = "" if self.key is None else f"k{_encoded(self.key)}."
+        key = "" if self.key is None else f"{'r' if self.is_reverse else 'k'}{_encoded(self.key)}."
         scope = _ALL if self.partition is None else self.partition
         return f"{key}{self.cluster_id.hex()}.{self.topic_id}.{scope}."
 

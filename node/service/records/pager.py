@@ -6,7 +6,7 @@ none while it waits for the object store.
 
 from __future__ import annotations
 
-from collections.abc import Sequence, Set
+from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -15,6 +15,7 @@ from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import DEFAULT_BYTES, MAX_BATCHES, Selection
 from quorumlog.node.requests.call import deadline_of
+from quorumlog.node.service.records.key_pager import fill_with_key
 from quorumlog.node.service.records.log_order import LogOrder
 from quorumlog.node.service.records.unpacking import Page, Unpacker
 from quorumlog.node.service.topic_read import TopicRead
@@ -39,13 +40,14 @@ class Draft:
     jobs: list[FetchedBatch] = field(default_factory=list)  # its batches, if the topic holds delayed jobs
     chosen: Sequence[Selection] = ()  # what it was made of
     begun: Set[int] = frozenset()  # the partitions that it has removed from the read's `unbegun`
-    scanned_bytes: int = 0  # of the stored records that a read with a key has passed
+    before: Mapping[int, int] | None = None  # the read's offsets, if they are not those of `chosen`
 
 
 class Pager:
     """Builds the pages of all reads of one node."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
+        self._raft_group = raft_group
         self._reader = raft_group.reader
         self._encoder = raft_group.encoder
         self._excerpts = raft_group.excerpts
@@ -66,20 +68,34 @@ class Pager:
         read.skip_deleted_starts()
         while True:
             try:
-                return await self._next(read, request, order)
+                return await (
+                    self._next(read, request, order) if read.key is None else self._next_of_key(read, request)
+                )
             except (Refusal, StorageError):
                 if not read.skip_deleted_starts():  # retention may have passed one while the page was loading
                     raise
 
+    async def _next_of_key(self, read: TopicRead, request: ConsumeRecordsRequest) -> Draft:
+        draft, unbegun = Draft(before=dict(read.offsets)), set(read.unbegun)
+        size = min(_GROWTH * DEFAULT_BYTES, read.call.share())
+        draft.chosen = await fill_with_key(self._raft_group, read, draft.response, max_records(request), size)
+        draft.begun = unbegun - read.unbegun
+        for record in () if request.with_append_times else draft.response.records:
+            record.append_time_ms = 0
+        for selected in draft.chosen if read.holds_jobs else ():
+            batches = await self._encoder.batches(selected)
+            draft.jobs += [FetchedBatch(header=row.header(), body=body) for row, body in batches]
+        return draft
+
     async def _next(self, read: TopicRead, request: ConsumeRecordsRequest, order: LogOrder | None) -> Draft:
-        count = max_records(request) if read.key is None else RECORDS_MAX  # to select, and so to scan
+        count = max_records(request)
         chosen = await (
             order.select(count) if order is not None and order.reserve() else _select(read, count)
         )
         if request.exact and not any(each.begins_at_offset for each in chosen):
             return Draft()
         parts = [(each.place.key, each.offset, _end(read, each), each.applied_index) for each in chosen]
-        key = parts, max_records(request), request.exact, request.with_append_times, read.key
+        key = parts, max_records(request), request.exact, request.with_append_times
         if key == self._shared_key:
             draft = _copy(self._shared)
         else:
@@ -89,11 +105,6 @@ class Pager:
                 self._shared_key, self._shared = key, _copy(draft)
         draft.chosen = chosen
         _advance(read, draft)
-        if read.key is not None:
-            draft.scanned_bytes = _scanned_bytes(draft)
-            read.scan_bytes_left -= draft.scanned_bytes
-            read.woken_for = None
-            read.quota.owe(draft.scanned_bytes)
         return draft
 
     async def unpack(
@@ -102,9 +113,7 @@ class Pager:
         """Convert the selected batches until the page is full."""
         draft, budget = Draft(chosen=chosen), YieldBudget()
         max_bytes = min(_GROWTH * DEFAULT_BYTES, read.call.share())
-        page = Page(
-            0, range(0), max_records(request), max_bytes, draft.response, request.with_append_times, read.key
-        )
+        page = Page(0, range(0), max_records(request), max_bytes, draft.response, request.with_append_times)
         await read.call.reserve(_size(chosen))
         together = await self._encoder.batches_together(chosen, lambda _: True) if len(chosen) > 1 else [None]
         for selected, loaded in zip(chosen, together, strict=False):
@@ -130,11 +139,13 @@ class Pager:
             await read.call.reserve(len(message))
         await read.release(draft.jobs)
         if count and any(map(self._reader.is_outdated, draft.chosen)):
-            read.rewind({each.place.number: each.offset for each in draft.chosen}, draft.begun)
+            read.rewind(
+                draft.before or {each.place.number: each.offset for each in draft.chosen}, draft.begun
+            )
             await read.call.reserve(0)  # the next page may wait for records
             return None
         if count:
-            read.quota.owe(max(0, len(message) - draft.scanned_bytes))
+            read.quota.owe(len(message))
             traffic = self._traffic.of(read.topic.topic_id)
             traffic.bytes_out += len(message)
             traffic.records_out += count
@@ -194,13 +205,6 @@ def _advance(read: TopicRead, draft: Draft) -> None:
         # A partition that got only what the others left of this page begins the next one.
         keeps_turn = len(reached) > 1 and reached[last] < read.end_of(last)
         read.turn = last if keeps_turn else (last + 1) % len(read.offsets)
-
-
-def _scanned_bytes(draft: Draft) -> int:
-    return sum(
-        each.bytes_of(draft.reached.get(each.place.number, each.offset) - each.offset)
-        for each in draft.chosen
-    )
 
 
 def _end(read: TopicRead, selected: Selection) -> int:

@@ -27,6 +27,7 @@ async def start_read(reads: Reads, request: ConsumeRecordsRequest, call: Call) -
     deadline = deadline_of(call, WAIT_S)
     read = await reads.open(fetch, call, deadline)
     read.key = _key_of(request, cursor)
+    read.is_reverse = request.reverse if cursor is None else cursor.is_reverse
     check_partition_choice(request, read.topic)
     if cursor is None:
         await _seek(raft_group, request, read)
@@ -88,6 +89,12 @@ def _check_fields(request: ConsumeRecordsRequest) -> None:
     if len(request.key) > KEY_BYTES_MAX:
         problem = f"key: a read can follow a key of at most {KEY_BYTES_MAX} bytes, not {len(request.key)}"
         raise Refusal(Reason.BAD_REQUEST, problem)
+    if request.reverse and not (request.HasField("key") or request.cursor):
+        raise Refusal(Reason.BAD_REQUEST, "reverse: only a read of one key can go backwards; set `key` too")
+    if request.reverse and (start := request.WhichOneof("start")):
+        raise Refusal(
+            Reason.BAD_REQUEST, f"reverse: it starts at the newest record or a cursor, so omit `{start}`"
+        )
     if request.all_partitions and request.HasField("partition"):
         raise Refusal(Reason.BAD_REQUEST, "partition, all_partitions: expected only one of these")
 
@@ -100,6 +107,8 @@ def _cursor_in(request: ConsumeRecordsRequest) -> Cursor | None:
         cursor.check_scope(None if request.all_partitions else request.partition)
     if request.HasField("key"):
         cursor.check_key(request.key)
+    if request.reverse and not cursor.is_reverse:
+        raise Refusal(Reason.BAD_REQUEST, "cursor: it is from a read that goes forwards, so omit `reverse`")
     return cursor
 
 
@@ -145,7 +154,9 @@ async def _seek(raft_group: RaftGroup, request: ConsumeRecordsRequest, read: Top
         problem = f"offset: read one `partition`, because the topic has {len(offsets)} partitions"
         raise Refusal(Reason.BAD_REQUEST, problem)
     for number in offsets:
-        if start == "offset":
+        if read.is_reverse:
+            offsets[number] = read.end_of(number)
+        elif start == "offset":
             offsets[number] = request.offset
         elif start == "from_time_ms":
             if read.partition is None:
@@ -155,7 +166,7 @@ async def _seek(raft_group: RaftGroup, request: ConsumeRecordsRequest, read: Top
         else:
             partition = read.topic.partitions[number]
             offsets[number] = partition.next_offset if request.from_end else partition.start_offset
-    if start != "offset" and not request.from_end:
+    if start != "offset" and not (request.from_end or read.is_reverse):
         read.unbegun = set(offsets)
 
 

@@ -21,7 +21,7 @@ from quorumlog.proto.records_pb2 import ConsumeRecordsResponse, Record
 from quorumlog.storage.format.offset_index import BatchRow
 
 # The most that a record and a header take in a response, beside their content.
-_RECORD_BYTES: Final = 48
+RECORD_BYTES: Final = 48
 _HEADER_BYTES: Final = 16
 _STEP_RECORDS: Final = 256
 _UNPACK_US: Final = 1  # for a record without headers; protobuf does most of the work
@@ -132,7 +132,7 @@ class Unpacker:
                 partition=page.partition,
                 offset=row.base_offset + offset_delta,
             )
-            page.bytes_left -= _RECORD_BYTES + len(value or b"") + len(key or b"")
+            page.bytes_left -= RECORD_BYTES + len(value or b"") + len(key or b"")
             if number in headers:
                 page.bytes_left -= await self._add_headers(record, headers[number], permit)
             if page.bytes_left < 0 and len(records) > 1:

@@ -799,7 +799,7 @@ async def cancel(task):
 def counting(reached):
     """Return patches that count the ways in which the node has sent batches."""
     push, send, suspend = FetchStream._push, FetchStream._send, core.ConsumerCore._suspend
-    take, move = TailRuns.take, key_watch._move
+    take, wake = TailRuns.take, key_watch._Watch._wake_matches
 
     def pushed(stream):
         reached["pushes"] += (is_pushed := push(stream))
@@ -817,13 +817,16 @@ def counting(reached):
         reached["suspensions"] += 1
         suspend(consumer, batch)
 
-    def moved(followers, scanned, batch_ends):
-        move(followers, scanned, batch_ends)
-        asleep = sum(not each.woken.done() for each in followers)
-        reached.update(skips=asleep, shared_skips=asleep > 1, matches=len(batch_ends))
+    def woken(watch, hashes):
+        count = sum(map(len, watch.followers.values()))
+        wake(watch, hashes)
+        asleep = sum(not each.woken.done() for group in watch.followers.values() for each in group)
+        reached.update(
+            skips=asleep, shared_skips=asleep > 1, matches=0 if watch.has_ended else count - asleep
+        )
 
     return (
-        patch.object(key_watch, "_move", moved),
+        patch.object(key_watch._Watch, "_wake_matches", woken),
         patch.object(FetchStream, "_push", pushed),
         patch.object(FetchStream, "_send", sent),
         patch.object(TailRuns, "take", taken),

@@ -1,10 +1,10 @@
 """Reads that follow one key, over gRPC and HTTP."""
 
 import asyncio
-import json
+import itertools
 import re
 from base64 import b64encode
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from unittest.mock import patch
 
 import grpc
@@ -12,11 +12,11 @@ import pytest
 
 from quorumlog.client import AsyncClient
 from quorumlog.node.http.api import events
-from quorumlog.node.requests.throttle import READING
-from quorumlog.node.service import key_watch, topic_read
+from quorumlog.node.keys import scanning
+from quorumlog.node.service.read_quota import ReadQuota
 from quorumlog.node.service.records import consume as consume_module
+from quorumlog.node.service.records import key_pager, pager
 from quorumlog.node.service.records.cursor import KEY_BYTES_MAX, Cursor
-from quorumlog.node.service.records.pager import Pager
 from quorumlog.proto.records_pb2 import ConsumeRecordsRequest
 from quorumlog.proto.records_pb2_grpc import RecordsStub
 from tests.support.local_node import TIMEOUT_S, error_info
@@ -76,16 +76,19 @@ def watches(node):
 
 
 def followers(node):
-    return [each for watch in watches(node).values() for each in watch.followers if not each.woken.done()]
+    groups = [group for watch in watches(node).values() for group in watch.followers.values()]
+    return [each for group in groups for each in group if not each.woken.done()]
 
 
-async def sleeping(node, count=1, offsets=None):
-    """Wait until so many reads wait for their keys, at these offsets."""
+async def sleeping(node, count=1, covered=None):
+    """Wait until so many reads wait for their keys, and their watch has reached these offsets."""
 
-    def at_offsets():
-        return [each for each in followers(node) if offsets in (None, list(each.offsets.values()))]
+    def is_reached():
+        return covered is None or [list(each._covered.values()) for each in watches(node).values()] == [
+            covered
+        ]
 
-    await until(lambda: len(at_offsets()) == count)
+    await until(lambda: len(followers(node)) == count and is_reached())
 
 
 async def following(node, **fields):
@@ -162,10 +165,14 @@ async def test_invalid_reads_of_a_key_are_refused(node):
     for fields in (
         {"key": b"x" * (KEY_BYTES_MAX + 1)},
         {"key": b"mine", "exact": True, "offset": 0},
+        {"reverse": True, "all_partitions": True},
+        {"reverse": True, "key": b"mine", "from_start": True},
+        {"reverse": True, "cursor": cursor},
         {"cursor": "kA" + cursor[cursor.index(".") :]},
         {"cursor": "k" + "A" * 684 + cursor[cursor.index(".") :]},
     ):
         assert await reason_of(consume(node, **fields)) == "BAD_REQUEST", fields
+    assert await reason_of(stream(node, key=b"mine", reverse=True).read()) == "BAD_REQUEST"
     assert refusal(await read(node, key="no base64", encoding="base64")) == (400, "BAD_REQUEST")
 
 
@@ -184,20 +191,49 @@ async def test_http_takes_any_key_in_the_encoding_of_the_request(node, key):
         assert confirmed.items() <= page.items()
 
 
-@pytest.mark.parametrize("shares_scan", [False, True])
-async def test_a_response_ends_after_a_bounded_scan_and_is_not_caught_up(node, monkeypatch, shares_scan):
-    monkeypatch.setattr(topic_read, "SCAN_BYTES_MAX", 1 << 20)
-    if not shares_scan:
-        monkeypatch.setattr(topic_read.TopicRead, "can_share_scan", False)
-    for _ in range(5):
-        await append(node, 0, other(bytes(600_000)))
-    await append(node, 0, mine(b"1"))
-    pages = [await consume(node, key=b"mine", partition=0, max_wait_ms=60_000)]
-    while not pages[-1].caught_up:
-        pages.append(await consume(node, cursor=pages[-1].cursor, max_wait_ms=60_000))
-    assert [(each.next_offset, len(each.records)) for each in pages] == [(2, 0), (4, 0), (6, 1)]
-    dump = [json.loads(line) for line in (await read(node, key="mine", until_end="true")).body.splitlines()]
-    assert [(each["caught_up"], each["key"]) for each in dump] == [(False, "mine")] * 2 + [(True, "mine")]
+async def test_a_read_responds_while_the_index_is_built_but_a_reverse_one_is_never_empty(node, monkeypatch):
+    await append(node, 0, other(), mine(b"1"))
+    monkeypatch.setattr(key_pager, "INDEXING_S", 0)
+    monkeypatch.setattr(consume_module, "_SKIPPING_S", 0)
+    with held_scans():
+        page = await consume(node, **MINE)
+        assert (list(page.records), page.caught_up) == ([], False)
+        assert await reason_of(consume(node, reverse=True, **MINE)) == "BUSY"
+    index = await node.raft_group.keys.of(node.raft_group.reader.topic("orders"))
+    await until(lambda: index.parts)  # in the background
+    assert values((await consume(node, cursor=page.cursor)).records) == [b"1"]
+
+
+async def test_records_of_several_partitions_come_in_the_order_of_the_log_in_both_directions(node):
+    written = [b"%d" % number for number in range(9)]
+    for value, partition in zip(written, (2, 0, 0, 1, 2, 2, 0, 1, 0), strict=True):
+        await append(node, partition, other(), mine(value))
+    for reverse, size in itertools.product((False, True), (1, 4, 100)):
+        pages = [await consume(node, key=b"mine", reverse=reverse, max_records=size)]
+        while not pages[-1].caught_up:
+            pages.append(await consume(node, cursor=pages[-1].cursor, max_records=size))
+        assert [each.value for page in pages for each in page.records] == written[:: -1 if reverse else 1]
+        assert len(pages) == -(-9 // size)
+    dump = [page async for page in stream(node, key=b"mine", reverse=True, until_end=True, max_records=5)]
+    assert [each.value for page in dump for each in page.records] == written[::-1]
+
+
+async def test_pages_of_large_records_keep_their_order_and_their_size(node):
+    for number in range(7):
+        await append(node, 0, mine(bytes([number]) * 700_000))
+    for reverse in (False, True):
+        pages = [page async for page in stream(node, key=b"mine", reverse=reverse, until_end=True)]
+        found = [each.value[0] for page in pages for each in page.records]
+        assert found == sorted(range(7), reverse=reverse)
+        assert max(page.ByteSize() for page in pages) < 4 << 20
+
+
+async def test_a_reverse_read_ends_at_trimmed_records(node, admin):
+    await append(node, 0, mine(b"1"), mine(b"2"), mine(b"3"))
+    first = await consume(node, key=b"mine", reverse=True, max_records=1)
+    await admin.trim_topic("orders", before="latest")
+    rest = await consume(node, cursor=first.cursor)
+    assert (values(first.records), list(rest.records), rest.caught_up) == ([b"3"], [], True)
 
 
 async def test_event_ids_pass_skipped_records_and_resume_with_their_key(node):
@@ -215,48 +251,57 @@ async def test_event_ids_pass_skipped_records_and_resume_with_their_key(node):
 async def test_waiting_reads_sleep_through_other_keys_which_are_scanned_once(node):
     calls = [await following(node, key=b"%d" % number) for number in range(5)]
     with (
-        patch.object(Pager, "unpack", autospec=True, side_effect=Pager.unpack) as unpack,
-        patch.object(key_watch, "parse_batch", wraps=key_watch.parse_batch) as parse,
+        patch.object(pager, "fill_with_key", wraps=pager.fill_with_key) as fill,
+        patch.object(scanning, "parse_batch", wraps=scanning.parse_batch) as parse,
     ):
         for partition in range(3):
             await append(node, partition, other(), b"keyless")
         await sleeping(node, 5, [2, 2, 2])
-        assert (unpack.call_count, parse.call_count) == (0, 3)
+        assert (fill.call_count, parse.call_count) == (0, 3)
         await append(node, 1, other(), {"key": b"3", "value": b"a"})
         response = await calls[3].read()
         await sleeping(node, 5, [2, 4, 2])
-        assert (values(response.records), unpack.call_count) == ([b"a"], 1)
+        assert (values(response.records), fill.call_count) == ([b"a"], 1)
     for call in calls:
         call.cancel()
     await until(lambda: not watches(node) and not node.raft_group.tails.is_awaited())
 
 
-async def test_a_read_leaves_the_scanning_to_the_watch_although_it_never_catches_up(node, monkeypatch):
-    original, pages = Pager.unpack, []
+async def test_a_read_sleeps_although_it_never_catches_up(node, monkeypatch):
+    original, pages = pager.fill_with_key, []
 
-    async def overtaken(pager, *arguments):
-        pages.append(await original(pager, *arguments))
-        if len(pages) < 5:
-            await append(node, 0, other())
+    async def overtaken(*arguments):
+        pages.append(await original(*arguments))
+        await append(node, 0, other())
         return pages[-1]
 
     await append(node, 0, other())
-    monkeypatch.setattr(Pager, "unpack", overtaken)
+    monkeypatch.setattr(pager, "fill_with_key", overtaken)
     call = await following(node)
     await sleeping(node, 1, [2, 0, 0])
     assert len(pages) == 1
     call.cancel()
 
 
-async def test_reads_that_resume_a_little_behind_scan_only_the_partition_with_their_key(node):
-    cursor = (await consume(node, **MINE)).cursor
-    for partition in range(3):
-        await append(node, partition, other(), other())
-    await append(node, 1, mine(b"1"))
-    with patch.object(Pager, "unpack", autospec=True, side_effect=Pager.unpack) as unpack:
-        found = await consume(node, cursor=cursor, max_wait_ms=60_000)
-    assert (values(found.records), Cursor.parse(found.cursor).offsets) == ([b"1"], [2, 3, 2])
-    assert [each.place.number for call in unpack.call_args_list for each in call.args[-1]] == [1]
+async def test_a_read_from_the_end_scans_no_older_record(node):
+    await append(node, 0, other(), mine(b"old"))
+    with patch.object(scanning, "parse_batch", wraps=scanning.parse_batch) as parse:
+        call = await following(node, from_end=True)
+        await append(node, 0, mine(b"new"))
+        assert values((await next_records(call)).records) == [b"new"]
+        await node.raft_group.keys.run_once()
+    assert parse.call_count == 1
+    call.cancel()
+
+
+async def test_a_trim_of_skipped_records_does_not_end_a_waiting_read(node, admin):
+    call = await following(node)
+    await append(node, 0, other())
+    await sleeping(node, 1, [1, 0, 0])
+    await admin.trim_topic("orders", before="latest")
+    await append(node, 0, mine(b"1"))
+    assert values((await next_records(call)).records) == [b"1"]
+    call.cancel()
 
 
 async def test_a_partition_that_was_skipped_to_its_end_counts_as_begun(node, admin):
@@ -295,36 +340,13 @@ async def test_every_kind_of_waiting_read_finds_its_key_in_a_new_partition(node,
     call.cancel(), one.cancel()
 
 
-async def test_scanning_is_charged_and_a_used_up_quota_stops_it(node, admin):
-    throttle = node.admission.throttle
+async def test_a_caller_is_charged_only_for_its_records(node, admin):
     await admin.set_quota("*", consume_bytes_per_s=1)
-    call = await following(node)
-    (owner,) = {each.quota._owner() for each in followers(node)}
-    await append(node, 0, other(bytes(1000)))
-    await until(lambda: throttle.debt_s(owner, READING) > 900)
-    await append(node, 0, other(bytes(1000)))
-    await until(lambda: throttle._waiters)
-    assert throttle.debt_s(owner, READING) < 1100
-    call.cancel()
-
-    await admin.set_quota("*", consume_bytes_per_s=2)  # a new account
-    for _ in range(3):
-        await append(node, 1, other(bytes(600_000)))
-    found = await consume(node, key=b"mine", partition=1)
-    assert (found.next_offset, found.caught_up) == (1, False)
+    await append(node, 0, other(bytes(600_000)), mine(bytes(1000)), other(bytes(300_000)))
+    with patch.object(ReadQuota, "owe", autospec=True, side_effect=ReadQuota.owe) as owe:
+        found = await consume(node, **MINE)
+    assert [call.args[1] for call in owe.call_args_list] == [found.ByteSize()]
     assert await reason_of(consume(node, cursor=found.cursor)) == "BUSY"
-
-
-async def test_a_read_that_is_far_behind_does_not_hold_back_the_others(node, monkeypatch):
-    monkeypatch.setattr(key_watch, "DEFAULT_BYTES", 1)
-    for _ in range(3):
-        await append(node, 0, other())
-    call = await following(node, key=b"front")
-    (front,) = followers(node)
-    behind = key_watch.Follower(front.topic, None, b"mine", {0: 0, 1: 0, 2: 0}, front.quota, 1 << 20)
-    assert await node.node._parts.services.reads.key_watches.wait(behind, [0], TIMEOUT_S) == set()
-    assert (behind.offsets[0], followers(node)) == (0, [front])
-    call.cancel()
 
 
 @pytest.mark.parametrize("how", ["cancelled", "raises"])
@@ -334,9 +356,10 @@ async def test_no_read_keeps_waiting_for_a_watch_that_has_died(node, how):
     with patch.object(watch, "_advance", side_effect=RuntimeError):
         if how == "cancelled":
             watch._task.cancel()
+        await append(node, 0, other())
+        await until(lambda: watch.has_ended)
         await append(node, 0, mine(b"1"))
         assert values((await next_records(call)).records) == [b"1"]
-    assert watch.has_ended
     assert watch._task.cancelled() or isinstance(watch._task.exception(), RuntimeError)
     call.cancel()
 
@@ -348,64 +371,56 @@ async def test_a_deleted_topic_ends_a_waiting_read(node, admin):
 
 
 @contextmanager
-def held_watch():
-    """Keep the watches from scanning."""
-    original, may_scan = key_watch._Watch._advance, asyncio.Event()
+def held_scans():
+    """Keep the index from scanning."""
+    original, may_scan = scanning.Scanner.scan, asyncio.Event()
 
     async def held(*arguments):
         await may_scan.wait()
-        await original(*arguments)
+        return await original(*arguments)
 
-    with patch.object(key_watch._Watch, "_advance", held):
+    with patch.object(scanning.Scanner, "scan", held):
         yield
     may_scan.set()
 
 
 async def test_records_that_were_trimmed_before_the_scan_are_an_error(node, admin):
     call = await following(node)
-    with held_watch():
+    with held_scans():
         await append(node, 0, mine(b"1"))
         await admin.trim_topic("orders", before="latest")
     assert await reason_of(next_records(call)) == "OFFSET_OUT_OF_RANGE"
 
 
 async def test_a_watch_scans_a_backlog_in_steps_up_to_the_end(node, monkeypatch):
-    monkeypatch.setattr(key_watch, "DEFAULT_BYTES", 1)
+    monkeypatch.setattr(scanning, "DEFAULT_BYTES", 1)
     call = await following(node)
-    with held_watch():
+    with held_scans():
         for record in (other(), other(), other(), mine(b"1")):
             await append(node, 0, record)
     assert values((await call.read()).records) == [b"1"]
     call.cancel()
 
 
-async def test_a_small_scan_does_not_wait_for_the_large_scan_of_another_watch(node):
-    large, small = [await following(node, all_partitions=False, partition=each) for each in (0, 1)]
-    async with node.node._parts.services.reads.key_watches._loading:
-        await append(node, 0, mine(bytes(100_000)))
-        await append(node, 1, mine(b"1"))
-        assert values((await small.read()).records) == [b"1"]
-        assert [each.offsets for each in followers(node) if each.partition == 0] == [{0: 0}]
-    assert values((await large.read()).records) == [bytes(100_000)]
-    large.cancel(), small.cancel()
+async def test_a_small_scan_does_not_wait_for_large_ones(node, monkeypatch):
+    monkeypatch.setattr(node.raft_group.keys._shared.scanner, "_large", turn := asyncio.Semaphore(0))
+    await append(node, 0, mine(bytes(100_000)))
+    await append(node, 1, mine(b"1"))
+    large = asyncio.ensure_future(consume(node, key=b"mine", partition=0))
+    await until(lambda: turn._waiters)
+    assert values((await consume(node, key=b"mine", partition=1)).records) == [b"1"]
+    turn.release()
+    assert values((await large).records) == [bytes(100_000)]
 
 
-async def test_a_wait_that_ends_while_the_watch_lags_reports_its_progress_without_a_scan(node, monkeypatch):
-    original, timeouts = key_watch.KeyWatches.wait, []
-
-    async def interruptible(*arguments):
-        with suppress(TimeoutError):
-            async with asyncio.timeout(None) as timeout:
-                timeouts.append(timeout)
-                return await original(*arguments)
-
-    monkeypatch.setattr(key_watch.KeyWatches, "wait", interruptible)
+async def test_a_wait_that_ends_while_the_watch_lags_skips_nothing_unscanned(node):
     polling = asyncio.ensure_future(consume(node, max_wait_ms=60_000, **MINE))
     await sleeping(node)
     await append(node, 0, other())
     await sleeping(node, 1, [1, 0, 0])
-    with held_watch():
-        await append(node, 1, other())
-        timeouts[0].reschedule(0)
-        response = await polling
-    assert (Cursor.parse(response.cursor).offsets, response.caught_up) == ([1, 0, 0], False)
+    with held_scans():
+        await append(node, 1, mine(b"1"))
+        (watch,), (follower,) = watches(node).values(), followers(node)
+        watch.wake(follower, has_news=False)
+        assert list(follower.offsets.values()) == [1, 0, 0]
+    assert values((await polling).records) == [b"1"]
