@@ -41,6 +41,10 @@ class Tiered:
         await self.send(count)
         await self.uploaded()
 
+    async def trim(self, offset):
+        for partition in range(self.partitions):
+            await self.log.trim_topic("events", offset, partition=partition)
+
     async def send(self, count):
         async with self.log.producer() as producer:
             for number in range(self.count, self.count + count):

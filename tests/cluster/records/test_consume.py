@@ -65,16 +65,16 @@ def test_starts_and_trimmed_offsets(nodes, follower):
         ({"from_time_ms": later_ms}, b"d"),
         ({"from_time_ms": 2**63 - 1}, b""),
     ]:
-        response = follower.consume(topic, **start)
+        response = follower.consume(topic, partition=0, **start)
         assert b"".join(values(response.records)) == expected
         assert (response.start_offset, response.next_offset, response.end_offset) == (1, 4, 4)
         assert response.partition_count == 2
     for offset in (0, 5):
         with refused("OFFSET_OUT_OF_RANGE", earliest=1, latest=4):
-            follower.consume(topic, offset=offset)
+            follower.consume(topic, partition=0, offset=offset)
         with refused("OFFSET_OUT_OF_RANGE", earliest=1, latest=4):
-            next(follower.stream(topic, offset=offset))
-    stream = follower.stream(topic)
+            next(follower.stream(topic, partition=0, offset=offset))
+    stream = follower.stream(topic, partition=0)
     next(stream)
     client.delete_topic(topic)
     with refused("UNKNOWN_TOPIC"):

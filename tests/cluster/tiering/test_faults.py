@@ -125,7 +125,7 @@ async def test_a_missing_object_is_noticed_without_a_reader_and_can_be_trimmed(t
         tiered.seaweed.client.delete_object(Bucket=tiered.bucket, Key=key)
     tiered.seaweed.client.put_object(Bucket=tiered.bucket, Key="tiered/notes.txt", Body=b"not ours")
     await until(lambda: "OBJECT_DAMAGED" in tiered.alarms)
-    await tiered.log.trim_topic("events", tiered.count // 2 - 1)
+    await tiered.trim(tiered.count // 2 - 1)
     await until(lambda: not tiered.alarms)
     assert await tiered.read() == tiered.expected(tiered.count - 2)
     assert "tiered/notes.txt" in tiered.keys("")

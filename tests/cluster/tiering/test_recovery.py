@@ -153,7 +153,7 @@ async def test_the_bucket_alone_restores_the_uploaded_records(tiered, tmp_path, 
     tiered.settings = {"encryption.key_file": write_keys(tmp_path / "keys", OLD)}
     await tiered.restart()
     await tiered.begin(local_retention_bytes=20_000, retention="30d")
-    await tiered.log.trim_topic("events", 1)
+    await tiered.trim(1)
     monkeypatch.setattr(sweeper, "DELAY_S", 3600)
     tiered.log._node.services.cleaner._term._busy = frozenset([0])  # the redaction stays pending
     await tiered.log.redact("events", 1, 3)
@@ -200,7 +200,7 @@ async def test_a_restore_uploads_the_history_to_another_bucket(three, tmp_path, 
 
 async def test_a_reset_keeps_the_remote_records_in_the_bucket(tiered, tmp_path):
     await tiered.begin()
-    await tiered.log.trim_topic("events", 1)
+    await tiered.trim(1)
     tiered.log._node.services.cleaner._term._busy = frozenset([0])  # the redaction stays pending
     await tiered.log.redact("events", 1, 3)
     await tiered.log.close()
