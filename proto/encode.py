@@ -13,7 +13,7 @@ from functools import lru_cache
 from typing import Final, TypeAlias
 
 from quorumlog.proto.batch_pb2 import BatchHeader
-from quorumlog.proto.service_pb2 import BatchTrace, ProduceRequest, ReadValue, TopicBatch
+from quorumlog.proto.service_pb2 import BatchTrace, ProduceRequest, TopicBatch
 
 _BATCHES_TAG = b"\x0a"  # field 1, length-delimited
 _TIMEOUT_TAG = b"\x10"  # field 2 of a ProduceRequest, varint
@@ -37,7 +37,6 @@ def topic_batch(
     body: bytes,
     expected_end: int | None = None,
     layout: tuple[int, int] = (0, 0),
-    read: ReadValue | None = None,
 ) -> Pieces:
     """Encode one batch of a ProduceRequest as a list of byte strings. batch.py must have made the batch.
 
@@ -46,7 +45,7 @@ def topic_batch(
     packed = header.SerializeToString()  # as an argument of TopicBatch it would be copied first
     head = b"".join((_addressed(topic, partition, layout), _HEADER_TAG, varint(len(packed)), packed))
     if expected_end is not None:
-        head += TopicBatch(expected_end=expected_end, read=read).SerializeToString()
+        head += TopicBatch(expected_end=expected_end).SerializeToString()
     if header.count > 2:
         head += _HAS_LARGEST_TIMESTAMP
     return _batch(head, body)

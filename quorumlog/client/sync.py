@@ -94,10 +94,7 @@ from quorumlog.client.producer.deliveries import (
 )
 from quorumlog.client.producer.frame.write import Binary, Frame
 from quorumlog.client.producer.inbox import Inbox
-from quorumlog.client.producer.outgoing import (
-    ProducerRecord,
-    checked_end,
-)
+from quorumlog.client.producer.outgoing import ProducerRecord, checked_end
 from quorumlog.client.producer.partitioner import Partitioner
 from quorumlog.client.producer.producer import ABORT_FLUSH_S, AsyncProducer
 from quorumlog.client.queue.job import AsyncJob
@@ -1332,7 +1329,8 @@ class Table(Surface, Generic[K, V]):
 
         `if_unchanged` makes the write a compare-and-set: pass the result of entry(), even if it is None. If
         the key has changed since, nothing is written and GuardFailed is raised. False writes unconditionally.
-        An entry of a deleted topic counts as changed, whatever a recreated topic holds.
+        An entry of a deleted topic counts as changed, whatever a recreated topic holds. Writers of other keys
+        never make it fail.
         """
         self._thread.check_process()
         raw, content = self._table._serdes.key_bytes(key), self._table._serdes.value_bytes(value)

@@ -14,7 +14,7 @@ from quorumlog.client.base.callback_thread import CallbackThread
 from quorumlog.client.base.errors import QuorumlogError, RecordTooLarge, WrongType
 from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
 from quorumlog.client.connection.layout import Slot, layout_of
-from quorumlog.proto import batch_pb2, service_pb2
+from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import Record, decode_batch, encode_columns, encode_record, encode_values
 from quorumlog.proto.delays import PREFIX
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, MIB, TRACE_BYTES_MAX
@@ -103,7 +103,6 @@ class Batch:
         "error",
         "expected_end",
         "expected_layout",
-        "expected_read",
         "first",
         "free_bytes",
         "heard",
@@ -144,9 +143,8 @@ class Batch:
         self.ambiguous = self.is_of_values = False
         self.sequence = 0
         self.expected_end: int | None = None  # the offset that its first record must get; None: any
-        # A topic id, and a partition count or 0. If the topic has another, the batch fails instead of moving.
+        # A topic id, and 0 partitions for any. With another id, the batch fails instead of moving.
         self.expected_layout: tuple[int, int] | None = None
-        self.expected_read: service_pb2.ReadValue | None = None
         self.delay_ms = 0  # of its last delayed job: see proto/delays.py
         self.count = 0
         self.size = 0  # bytes counted against the buffer

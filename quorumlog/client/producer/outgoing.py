@@ -11,7 +11,6 @@ from quorumlog.client.base.arguments import Headers, HeadersArgument, Timestamp
 from quorumlog.client.base.records import K, V
 from quorumlog.client.producer.batch import contents_of
 from quorumlog.client.tracing.activation import Prepare
-from quorumlog.proto.service_pb2 import ReadValue
 
 # Value, key, headers, partition and timestamp, checked. A plain tuple: one is made for each record. The last
 # two are None if they are chosen when the record is accepted.
@@ -33,8 +32,6 @@ class ExpectedEnd(NamedTuple):
 
     offset: int
     topic_id: int
-    partition_count: int = 0  # with `topic_id`: the partition was chosen for a key, out of this many
-    read: ReadValue | None = None  # with `topic_id`: the record that the new one is based on
 
 
 @dataclass(frozen=True, slots=True)

@@ -123,7 +123,19 @@ class FileStore:
             self._database.executemany(_KEEP_REPLACED, sorted(keys))  # neighbours share pages
             self._write(records)
 
+    def replace(self, key: bytes, newest: Record | None) -> None:
+        has_staged = self._has_staged
+        with self._staging() if has_staged else self._database:
+            for name in ("table", "tombstones", "replaced") if has_staged else ("table", "tombstones"):
+                self._database.execute(f"delete from quorumlog_{name} where key = ?", (key,))
+            self._write_entries([] if newest is None else [newest])
+
     def _write(self, records: Sequence[Record]) -> None:
+        self._write_entries(records)
+        ends = [(partition, *mark[:2]) for partition, mark in marks_of(records).items()]
+        self._database.executemany("insert or replace into quorumlog_positions values (?, ?, ?)", ends)
+
+    def _write_entries(self, records: Sequence[Record]) -> None:
         database = self._database
         for _, partition, offset, timestamp_ms, append_time_ms, key, value, _, _ in records:
             version = key, partition, append_time_ms
@@ -134,8 +146,6 @@ class FileStore:
                 database.execute("insert or replace into quorumlog_tombstones values (?, ?, ?)", version)
             else:
                 database.execute(_PUT, (key, value, partition, offset, timestamp_ms, append_time_ms))
-        ends = [(partition, *mark[:2]) for partition, mark in marks_of(records).items()]
-        database.executemany("insert or replace into quorumlog_positions values (?, ?, ?)", ends)
 
     def purge(self, until_ms: int) -> None:
         with self._staging() if self._has_staged else self._database:

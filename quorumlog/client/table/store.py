@@ -65,6 +65,9 @@ class Store(Protocol):
         The space that this takes depends on the number of their keys, not of the records.
         """
 
+    def replace(self, key: bytes, newest: Record | None) -> None:
+        """Make this the key's only record, staged or not, whatever its append time. No position changes."""
+
     def purge(self, until_ms: int) -> None:
         """Forget tombstones appended up to `until_ms`. Call only after reading all partitions that far."""
 
@@ -109,6 +112,7 @@ class MemoryStore:
 
     def apply(self, records: Sequence[Record]) -> None:
         self._write(records)
+        self._positions |= marks_of(records)
         self._replaced.clear()
 
     def stage(self, records: Sequence[Record]) -> None:
@@ -117,6 +121,14 @@ class MemoryStore:
             if record.key is not None and record.key not in self._replaced:
                 self._replaced[record.key] = self._entries.get(record.key)
         self._write(records)
+        self._positions |= marks_of(records)
+
+    def replace(self, key: bytes, newest: Record | None) -> None:
+        others = len(self) - (self.get(key) is not None)
+        for held in (self._entries, self._replaced, self._tombstones):
+            held.pop(key, None)
+        self._write([] if newest is None else [newest])
+        self._visible_count = others + (key in self._entries)
 
     def _write(self, records: Sequence[Record]) -> None:
         entries, tombstones = self._entries, self._tombstones
@@ -133,7 +145,6 @@ class MemoryStore:
                 tombstones[key] = partition, append_time_ms
             else:
                 entries[key] = value, partition, offset, timestamp_ms, append_time_ms
-        self._positions |= marks_of(records)
 
     def purge(self, until_ms: int) -> None:
         self._tombstones = {key: each for key, each in self._tombstones.items() if each[1] > until_ms}

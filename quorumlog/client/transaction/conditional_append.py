@@ -19,15 +19,21 @@ from quorumlog.proto.protocol import RECORD_BYTES_MAX
 _OPTIONS: Final = TransactionOptions()
 
 
+def content_of(topic: str, record: ProducerRecord) -> Content:
+    """Return a transaction of one record, without its guards. Raises InvalidRequest."""
+    content = Content()
+    content.add(topic, *_OPTIONS.checked(*record, time.time_ns() // 1_000_000))
+    return content
+
+
 def conditional_content(
     topic: str, record: ProducerRecord, if_unchanged: object, expected_end: int | None, topic_id: int | None
 ) -> Content:
     """Check the arguments of append(), in the caller's thread. Raises InvalidRequest."""
     if expected_end is not None or topic_id is not None:
         raise errors.InvalidRequest("if_unchanged: cannot be combined with `expected_end` or `topic_id`")
-    topic, content = arguments.topic_name(topic), Content()
-    content.add(topic, *_OPTIONS.checked(*record, time.time_ns() // 1_000_000))
-    checked = content.records[0].record
+    content = content_of(arguments.topic_name(topic), record)
+    topic, checked, _ = content.records[0]
     if checked.size > RECORD_BYTES_MAX:
         raise errors.RecordTooLarge(f"record too large: at most {RECORD_BYTES_MAX} bytes, got {checked.size}")
     content.guards.append(newest_guard("if_unchanged", if_unchanged, topic, checked.key, record.key))

@@ -1,0 +1,158 @@
+"""CompareAndSet: a table's conditional write. The leader checks the key's newest record.
+
+The table must agree with the leader about that record, or update() would fail forever. It can disagree if the
+record was redacted, if a trim or a compaction has uncovered an older one in another partition, or if two
+partitions have the key with the same append time. A failed write then corrects the table's entry.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any, TypeAlias
+
+from quorumlog.client.base import arguments, errors
+from quorumlog.client.base.metadata import RecordMetadata
+from quorumlog.client.base.records import Record
+from quorumlog.client.connection.connection import Connection
+from quorumlog.client.connection.topic_ids import current_topic
+from quorumlog.client.producer.outgoing import ProducerRecord
+from quorumlog.client.table.follower import KeyWatch, TableFollower
+from quorumlog.client.table.store import TableEntry, TopicEntry
+from quorumlog.client.transaction.conditional_append import content_of
+from quorumlog.client.transaction.content import Content
+from quorumlog.proto.service_pb2 import NewestRecord, ReadValue, TransactGuard
+
+ConditionalAppend: TypeAlias = Callable[[Content], Awaitable[RecordMetadata]]
+ReadRecord: TypeAlias = Callable[..., Awaitable[Record]]
+
+
+class CompareAndSet:
+    """Writes a value only if the key's newest record is still that of an entry."""
+
+    def __init__(
+        self,
+        connection: Connection,
+        topic: str,
+        follower: TableFollower,
+        append: ConditionalAppend,
+        read: ReadRecord,
+    ) -> None:
+        self._connection = connection
+        self._topic = topic
+        self._follower = follower
+        self._append = append
+        self._read = read
+
+    async def put(self, key: bytes, value: bytes | None, read: TableEntry[Any] | None) -> RecordMetadata:
+        """Raise GuardFailed if the key has changed. For `read`, None means that the key has no value."""
+        follower, deadline = self._follower, self._connection.deadline()
+        while True:
+            await follower.loaded()  # it may have begun to reload
+            topic_id = follower.topic_id
+            try:
+                if isinstance(read, TopicEntry) and read.topic_id not in (0, topic_id):
+                    await current_topic(self._connection, self._topic, topic_id)
+                    break
+                try:
+                    written = await self._attempt(key, value, read, topic_id)
+                except errors.Unsupported as error:
+                    if error.outcome_unknown or not error.answered:
+                        raise
+                    written = await self._attempt_with_old_leader(key, value, read, topic_id)
+            except errors.TopicReplaced as error:
+                if error.outcome_unknown or deadline.is_over:
+                    raise
+                self._connection.topics.forget(self._topic)
+                await follower.leave(topic_id)
+                continue
+            if written is not None:
+                return written
+            if deadline.is_over or not await self._shows(key, read):
+                break
+        raise errors.GuardFailed(f"{self._topic}: the key {key!r} has changed since it was read")
+
+    async def _attempt(
+        self, key: bytes, value: bytes | None, read: TableEntry[Any] | None, topic_id: int
+    ) -> RecordMetadata | None:
+        """Return None if the guard has failed. The table then has what the leader has found."""
+        newest = NewestRecord(or_tombstone=True)
+        if read is not None:
+            newest = arguments.request(NewestRecord, partition=read.partition, offset=read.offset)
+        guard = TransactGuard(topic=self._topic, topic_id=topic_id, key=key, newest=newest)
+        with self._follower.watching(key) as watch:
+            try:
+                return await self._send(key, value, read, [guard])
+            except errors.GuardFailed as error:
+                await self._learn(watch, read, error, topic_id)
+        return None
+
+    async def _learn(
+        self, watch: KeyWatch, read: TableEntry[Any] | None, failure: errors.GuardFailed, topic_id: int
+    ) -> None:
+        """Wait for the record that has failed a guard. If that does not change the entry, correct it."""
+        follower, found = self._follower, failure.metadata
+        place = (int(found["partition"]), int(found["offset"])) if "offset" in found else None
+        if place is not None:
+            await follower.reach({place[0]: place[1] + 1})
+        if not await self._shows(watch.key, read) or watch.is_changed:
+            return
+        record = None
+        with suppress(errors.NoRecord, errors.RecordTrimmed):  # then the next attempt finds another
+            if place is not None:
+                record = await self._read(
+                    self._topic, place[1], partition=place[0], consistency="linearizable", topic_id=topic_id
+                )
+            await follower.correct(watch, record)
+
+    async def _attempt_with_old_leader(
+        self, key: bytes, value: bytes | None, read: TableEntry[Any] | None, topic_id: int
+    ) -> RecordMetadata | None:
+        """Guard the table's position in every partition. Delete this when 0.8.0 is no longer supported."""
+        follower = self._follower
+        await follower.catch_up("linearizable")
+        if not await self._shows(key, read) or follower.topic_id != topic_id:
+            return None
+        count, guarded_key = len(follower.positions), key if follower.has_key_guards else None
+        guards = [
+            TransactGuard(
+                topic=self._topic,
+                topic_id=topic_id,
+                partition=partition,
+                partition_count=count,
+                key=guarded_key,
+                next_offset=position,
+            )
+            for partition, position in follower.positions.items()
+        ]
+        if read is not None:
+            based_on = ReadValue(
+                partition=read.partition, offset=read.offset, redacted_at=follower.redacted_at
+            )
+            guards[0].read.CopyFrom(based_on)
+        try:
+            return await self._send(key, value, read, guards)
+        except (errors.GuardFailed, errors.InvalidRequest) as error:
+            if error.outcome_unknown or not (
+                isinstance(error, errors.GuardFailed) or "guard" in error.metadata
+            ):
+                raise
+            await follower.reload(int(error.metadata.get("redacted_at", 0)))
+        return None
+
+    async def _send(
+        self, key: bytes, value: bytes | None, read: TableEntry[Any] | None, guards: list[TransactGuard]
+    ) -> RecordMetadata:
+        # The key stays in its partition, where its order does not depend on append times.
+        partition = (
+            read.partition if read is not None and read.partition in self._follower.positions else None
+        )
+        content = content_of(self._topic, ProducerRecord(value, key, None, partition))
+        content.guards += guards
+        return await self._append(content)
+
+    async def _shows(self, key: bytes, read: TableEntry[Any] | None) -> bool:
+        """Return whether the table's entry of the key is `read`."""
+        await self._follower.loaded()
+        found = self._follower.get(key)
+        return (found and found[0].place) == (read and read.place)
