@@ -46,6 +46,5 @@ async def fill_with_key(
 
 def still_searching(read: TopicRead) -> Refusal:
     """Return the refusal of a reverse read whose empty page could be taken for a key without records."""
-    return Refusal(
-        Reason.BUSY, f"{read.topic.name}: this node is still building the topic's key index; retry"
-    )
+    problem = f"{read.topic.name}: this node is still building the topic's key index; retry"
+    return Refusal(Reason.BUSY, problem, indexing="true")

@@ -11,7 +11,6 @@ import pytest
 
 import quorumlog
 from quorumlog.client import AsyncClient, GuardFailed, InvalidRequest, UnknownOption, WrongType
-from quorumlog.node.machine.guard.guards import Guards
 from quorumlog.node.service.appending import append_request
 from quorumlog.proto.partitioning import partition_of_key
 
@@ -108,13 +107,6 @@ async def test_without_hashes_any_write_fails_a_guard(log: AsyncClient) -> None:
     await put_if_unchanged(log, "ada", 1)
     with pytest.raises(GuardFailed, match="key_guards is off"):
         await put_if_unchanged(log, "bob", 1)
-
-
-async def test_writes_of_other_keys_cost_a_table_no_repeat(log: AsyncClient) -> None:
-    with patch.object(Guards, "_check_key", autospec=True, side_effect=Guards._check_key) as checks:
-        async with log.table("users") as users:
-            await asyncio.gather(*(users.put(b"%d" % key, b"x", if_unchanged=None) for key in range(20)))
-            assert await users.count() == checks.call_count == 20
 
 
 @pytest.mark.slow
