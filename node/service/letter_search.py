@@ -1,19 +1,49 @@
-"""Finds the dead letters that queues and process() have made of some records, for their redaction."""
+"""Finds the copies that queues and process() have made of records, for their redaction.
+
+Those are dead letters, and the delayed jobs that wait in a hidden topic; see proto/delays.py.
+"""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Collection, Mapping
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping
 from typing import Final
 
+from quorumlog.node.base.reserved_topics import queue_id_of, timed_topic_id
 from quorumlog.node.base.yield_budget import yield_now
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import Isolation, TopicPartition, ignore_lost
 from quorumlog.node.service.group.queue.records import read_batches
+from quorumlog.proto import dead_letters, delays
 from quorumlog.proto.batch import ENCODING_MERGED
 from quorumlog.proto.dead_letters import Origin
+from quorumlog.proto.records_pb2 import Record
 
 _READ_BYTES: Final = 64 * 1024
+_ORIGIN_HEADERS: Final = dead_letters.TOPIC_HEADER, delays.TOPIC_HEADER
+
+
+def topics_with_copies(machine: LogMachine) -> list[Topic]:
+    """Return the topics that can have dead letters or delayed jobs of any other topic."""
+    # A queue that has only had delayed jobs does not know their topics.
+    lanes = [each for each in machine.topics if queue_id_of(each) and not timed_topic_id(each)]
+    return [*lanes, *_letter_topics(machine, machine.groups.active())]
+
+
+def is_copy_from(topic: str, record: Record) -> bool:
+    """Return whether a record was copied from a topic of this name, directly or not.
+
+    A dead letter's own dead letter has the headers of both, so it is found even if the first one is gone.
+    """
+    name = topic.encode()
+    return any(each.name in _ORIGIN_HEADERS and each.value == name for each in record.headers)
+
+
+def _letter_topics(machine: LogMachine, queues: Iterable[Group]) -> list[Topic]:
+    of_queues = {each.settings.dead_letters for each in queues}  # a topic is marked only from level 8 on
+    return [each for each in machine.topics if each.has_dead_letters or each.topic_id in of_queues]
 
 
 async def appended_ms(raft_group: RaftGroup, place: TopicPartition, offset: int) -> int:
@@ -36,9 +66,7 @@ async def dead_letters_of(
     It reads all dead letters that were appended from `since_ms` on. Raises the errors of Reader.
     """
     machine = raft_group.machine
-    # A topic is marked only from feature level 8 on.
-    of_queues = {each.settings.dead_letters for each in machine.groups.queues_of(topic.topic_id)}
-    for letters in [each for each in machine.topics if each.has_dead_letters or each.topic_id in of_queues]:
+    for letters in _letter_topics(machine, machine.groups.queues_of(topic.topic_id)):
         for number, partition in enumerate(letters.partitions[:]):
             place, end = TopicPartition(letters, number), partition.stable_offset
             if partition.start_offset == end or machine.topics.with_id(letters.topic_id) is None:

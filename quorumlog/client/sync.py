@@ -2355,6 +2355,18 @@ class Client(Surface):
             self._client.redact(name, partition, offset, topic_id=topic_id), _write(self._client)
         )
 
+    def redact_key(self, topic: str, key: bytes, *, topic_id: int | None = None) -> int:
+        """Erase all records of a key permanently, and return their number. Raises UnknownTopic.
+
+        It also cancels their jobs, and erases their delayed copies and dead letters, which it does not count.
+        Otherwise it is like redact(). Stop writing the key first, because a record that is appended during
+        the call may remain. If the call fails, repeat it. The count omits what an earlier attempt has
+        erased, including one that the client has retried by itself.
+
+        `topic_id`: raise TopicReplaced if the topic has been recreated since it had this id.
+        """
+        return self._thread.run(self._client.redact_key(topic, key, topic_id=topic_id), _write(self._client))
+
     def ensure_topic(
         self,
         name: str,

@@ -196,6 +196,7 @@ def topics(client, name):
     assert client.alter_topic(name, retention="1h").retention_ms == 3_600_000
     assert client.offsets_for_time(name, 1) == {0: 0}
     client.redact(name, 0, 2)
+    assert client.redact_key(name, b"unknown") == 0
     written = client.append(name, b"by offset", partition=0)
     record = client.read(name, written.offset, partition=0)
     assert record.value == b"by offset"

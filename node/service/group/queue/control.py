@@ -120,11 +120,12 @@ class JobControl:
             raise Refusal(Reason.BAD_REQUEST, f"{problem}: check the topic's name, or start such a worker")
 
     async def cancel_redacted(self, topic: Topic, redacted: Mapping[int, set[int]]) -> None:
-        """Wait for dead letters that may copy redacted records, and cancel their jobs in every queue.
+        """Wait for writes that may copy redacted records, and cancel their jobs in every queue.
 
         If a cancellation keeps failing, the job is only counted until it is due. It is never delivered.
         """
         await self._manager.dead_letters.flush()
+        await self._manager.lanes.flush()
         if self._machine.has(Feature.JOB_TIMERS):
             for group, number in product(self._machine.groups.queues_of(topic.topic_id), redacted):
                 lanes = TimerLanes(self._raft_group, group, topic)

@@ -63,6 +63,11 @@ class Lanes:
             except (Corrupt, NotReplicated) as error:
                 logger.warning("%s/%d: cannot read delayed jobs: %s", topic.name, lane, error)
 
+    async def flush(self) -> None:
+        """Wait for the jobs that are being moved. They may be copies of records that are now redacted."""
+        if self._moving:
+            await asyncio.wait(self._moving.values())
+
     def _check_lane(self, dispatcher: Dispatcher, topic: Topic, lane: int) -> None:
         granted_at = dispatcher.granted_at((topic.topic_id, lane))
         if granted_at is None:  # the queue has no position there yet

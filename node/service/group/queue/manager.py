@@ -82,6 +82,7 @@ class QueueManager:
         self._machine = raft_group.machine
         self._subscribers = subscribers
         self.dead_letters = DeadLetters(raft_group)
+        self.lanes = Lanes(raft_group, self.ack_batcher, self._spawn)
         self._gaps = Gaps(raft_group)
         self._deleted = DeletedJobs(0)  # a new one for each leadership
         self.scheduler = JobScheduler(raft_group, lambda: 0.0, self._spawn, self.wake)  # likewise
@@ -294,7 +295,6 @@ class QueueManager:
         """Dispatch jobs until cancelled at the end of the leadership."""
         self._clock = clock
         self._expires_s = self._overdue_s = self._resumes_s = 0.0  # by the new clock
-        lanes = Lanes(self._raft_group, self.ack_batcher, self._spawn)
         self.scheduler = JobScheduler(self._raft_group, clock, self._spawn, self.wake)
         self._machine.groups.settles, self._machine.groups.skips = [], []
         self._machine.job_moves.changes = []
@@ -305,7 +305,7 @@ class QueueManager:
                 await budget.spend(self._follow(group.group_id, clock()))
             while True:
                 seen = self._awake.count
-                await self._serve_due(clock, lanes)
+                await self._serve_due(clock)
                 next_s = min(self._overdue_s, min(self._due.values(), default=float("inf")))
                 wait_s = min(_POLL_S, max(0.001, next_s - clock())) if self._dispatchers else None
                 await self._awake.wait(seen, wait_s)
@@ -321,7 +321,7 @@ class QueueManager:
             for task in self._tasks:
                 task.cancel()
 
-    async def _serve_due(self, clock: LeaseClock, lanes: Lanes) -> None:
+    async def _serve_due(self, clock: LeaseClock) -> None:
         """Dispatch jobs in queues with new activity, and periodically check for timed-out or expired jobs."""
         now_s, budget = clock(), YieldBudget()
         expires, settles = now_s >= self._expires_s, now_s >= self._overdue_s
@@ -346,7 +346,7 @@ class QueueManager:
                     now_s = clock()
                 if settles:
                     self._settle_overdue(dispatcher, now_s)
-                    lanes.forward_due(dispatcher)
+                    self.lanes.forward_due(dispatcher)
                     self.scheduler.move_timers(dispatcher, range(PARTITIONS))
                 if not self._dispatch(dispatcher, now_s):
                     self._due[group_id] = 0.0
