@@ -101,6 +101,8 @@ class EventStreams:
         await self._reads.scheduler.wait(TopicRead)
         self._check_serving()
         read = await start_read(self._reads, request, call)
+        if read.is_reverse:  # a cursor can imply it
+            raise invalid("reverse", f"an event stream only goes forwards; read without Accept: {MEDIA_TYPE}")
         read.check_listener = self._check_serving
         return read
 
@@ -128,6 +130,7 @@ class EventStreams:
         out = bytearray()
         async with self._raft_group.conversions.reads.permit(work_us(raw)) as permit:
             response = ConsumeRecordsResponse.FromString(raw)
+            # With a key, a partition can have several runs of records.
             for number, records in groupby(response.records, attrgetter("partition")):
                 unbegun -= {number}
                 so_far = replace(last, offsets=list(sent.values()), unbegun=unbegun)
@@ -138,7 +141,8 @@ class EventStreams:
                     out += head % sent[number]
                     await add_record(out, record, call.encoding, permit)
                     out += b"\n\n"
-        if sent != read.offsets:  # it has passed offsets without a record
+        # It has passed offsets without a record, or needs a heartbeat while a key index is being built.
+        if sent != read.offsets or not out:
             out += _event(b"position", last)
         return out
 

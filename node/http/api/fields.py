@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Final, TypeAlias
 
 
@@ -29,8 +30,15 @@ class Kind(enum.Enum):
     CURSOR = enum.auto()  # text that the handler parses
 
 
+@dataclass(frozen=True, slots=True)
+class Object:
+    """The type of a field that is one object."""
+
+    fields: Fields
+
+
 # A range stands for an integer in it, and a table for a list of objects with those fields.
-Field: TypeAlias = "Kind | range | Fields"
+Field: TypeAlias = "Kind | range | Object | Fields"
 Fields: TypeAlias = Mapping[str, Field]
 
 BASE64_SUFFIX: Final = "_base64"
@@ -50,14 +58,16 @@ RECORD: Final[Fields] = {
     "headers": HEADER,
     "timestamp_ms": INT64,
 }
+READ_RECORD: Final[Fields] = {**RECORD}  # as a read has returned it; only its position is used
+CONDITIONAL: Final[Fields] = {"records": RECORD, "if_unchanged": Object(READ_RECORD)}
 PRODUCE_BODY: Final[Fields] = {
     "records": RECORD,
+    "conditional": Object(CONDITIONAL),
     "partition": UINT32,
     "expected_end_offset": UINT64,
     "producer_id": Kind.OPAQUE,
     "sequence": UINT32,
 }
-REQUIRED: Final = frozenset(("records", "name"))  # in each table that has them; the others may be null
 
 PRODUCE_QUERY: Final[Fields] = {"encoding": Kind.ENCODING}
 STARTS: Final[Fields] = {
@@ -80,4 +90,12 @@ CONSUME_QUERY: Final[Fields] = {
     "cursor": Kind.CURSOR,
     "until_end": Kind.SWITCH,
     "key": Kind.BYTES,
+    "reverse": Kind.SWITCH,
 }
+
+
+def required_in(table: Fields) -> list[str]:
+    """Return the fields that every object of a table has. The others may be absent or null."""
+    if table is READ_RECORD:
+        return [*POSITION]
+    return [] if table is PRODUCE_BODY else [name for name in ("records", "name") if name in table]

@@ -10,7 +10,7 @@ from typing import Any, Final
 from quorumlog.node.http.api import dump, fields
 from quorumlog.node.http.api.errors import CODES
 from quorumlog.node.http.api.events import MEDIA_TYPE
-from quorumlog.node.http.api.fields import UINT32, UINT64, Encoding, Field, Fields, Kind
+from quorumlog.node.http.api.fields import UINT32, UINT64, Encoding, Field, Fields, Kind, Object
 from quorumlog.node.http.api.requests import OPAQUE
 from quorumlog.node.service.records import cursor
 
@@ -102,7 +102,7 @@ def _schema(kind: Field) -> _Json:
         return {"type": "integer", "minimum": kind[0], "maximum": kind[-1]}
     if isinstance(kind, Kind):
         return _KINDS[kind]
-    return _array(_request(kind))
+    return _request(kind.fields) if isinstance(kind, Object) else _array(_request(kind))
 
 
 def _properties(table: Fields) -> _Json:
@@ -110,16 +110,31 @@ def _properties(table: Fields) -> _Json:
 
 
 def _request(table: Fields) -> _Json:
+    required = fields.required_in(table)
     properties = {
-        name: schema if name in fields.REQUIRED else _nullable(schema)
-        for name, schema in _properties(table).items()
+        name: schema if name in required else _nullable(schema) for name, schema in _properties(table).items()
     }
+    for name, description in _descriptions(table).items():
+        properties[name] = properties[name] | {"description": description}
+    return _object(properties, required) | {"additionalProperties": False}
+
+
+def _descriptions(table: Fields) -> dict[str, str]:
     if table is fields.RECORD:
-        for name in fields.POSITION:
-            properties[name] |= {
-                "description": "Set by reads. A write ignores the pair, and refuses one alone."
-            }
-    return _object(properties, fields.REQUIRED & set(table)) | {"additionalProperties": False}
+        return dict.fromkeys(
+            fields.POSITION, "Set by reads. A write ignores the pair, and refuses one alone."
+        )
+    if table is fields.CONDITIONAL:
+        return {
+            "records": "All have the same key.",
+            "if_unchanged": "The key's newest record, as it was read. If absent, the key must have none.",
+        }
+    if table is fields.PRODUCE_BODY:
+        return {
+            "records": "Required, unless the request has `conditional`.",
+            "conditional": "Instead of `records`: append only if a key is unchanged; otherwise status 409.",
+        }
+    return {}
 
 
 def _nullable(schema: _Json) -> _Json:

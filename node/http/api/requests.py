@@ -16,13 +16,16 @@ from quorumlog.node.http.api.errors import invalid
 from quorumlog.node.http.api.fields import (
     BASE64_SUFFIX,
     POSITION,
+    PRODUCE_BODY,
+    READ_RECORD,
     RECORD,
-    REQUIRED,
     STARTS,
     Encoding,
     Field,
     Fields,
     Kind,
+    Object,
+    required_in,
 )
 from quorumlog.node.http.api.scanner import STEP_US, Scanner
 from quorumlog.proto.request_limits import FIELD_ELEMENTS_MAX
@@ -93,9 +96,14 @@ class _Body:
                 await self._set(message, name, kind, path)
             except ValueError as error:
                 raise invalid(path + given[:_SHOWN], error) from None
-        for name in REQUIRED:
-            if name in fields and name not in seen:
+        for name in required_in(fields):
+            if name not in seen:
                 raise invalid(path + name, "this field is required")
+        if fields is PRODUCE_BODY and seen.isdisjoint(("records", "conditional")):
+            raise invalid("records", "this field is required")
+        if fields is READ_RECORD:
+            for name in seen.difference(POSITION):  # they would count towards the request's size
+                message.ClearField(name)
         if fields is RECORD and not seen.isdisjoint(POSITION):
             _drop_position(message, seen, path)
         await self._permit.spend(STEP_US * (1 + len(written)))
@@ -111,6 +119,9 @@ class _Body:
         scanner = self._scanner
         if isinstance(kind, range):
             setattr(message, name, _integer(scanner.literal("an integer"), kind))
+        elif isinstance(kind, Object):
+            getattr(message, name).SetInParent()
+            await self.fill(getattr(message, name), kind.fields, f"{path}{name}.")
         elif not isinstance(kind, Kind):
             for number, _ in enumerate(scanner.items()):
                 if number == FIELD_ELEMENTS_MAX:

@@ -7,6 +7,7 @@ It only converts. Grants, quotas, limits, routing, deduplication and consistency
     grouping.py         which requests of a stream may be replicated together
     delivery.py         repeats a stream's group through refusals and leader changes
     appender.py         on the leader: a group to a proposal
+    conditional.py      the records and the condition of a conditional append
     packing.py          records to batches
     sequencing.py       safe retries, as transactions of an idempotent producer
     chains.py           keeps a producer's other attempts from overtaking its group

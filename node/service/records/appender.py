@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import itertools
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from quorumlog.node.base.conversion_budget import Permit
@@ -21,10 +22,12 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import Call, parse
 from quorumlog.node.requests.refusal_table import drop_frames
 from quorumlog.node.service.appending.append_request import AppendRequest, writable_topic
+from quorumlog.node.service.appending.key_conditions import KeyCondition, KeyConditions
 from quorumlog.node.service.appending.producers import ProducerService
 from quorumlog.node.service.appending.transact import check_command_size
 from quorumlog.node.service.authorization import require_topic
 from quorumlog.node.service.records.chains import Chains
+from quorumlog.node.service.records.conditional import condition_of, records_of
 from quorumlog.node.service.records.grouping import groups_of
 from quorumlog.node.service.records.packing import Packer
 from quorumlog.node.service.records.positions import Placement, responses_to, responses_us
@@ -40,6 +43,7 @@ from quorumlog.proto.batch import BatchError
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.records_pb2 import ProduceRecordsRequest, ProduceRecordsResponse
+from quorumlog.raft.base.errors import Busy
 from quorumlog.raft.base.proposal import Committed, Proposal
 
 _GROUP_US: Final = 40
@@ -55,16 +59,20 @@ class _Attempt:
     placements: list[Placement] = field(default_factory=list)  # of each request
     records: int = 0
     batches: Sequence[StreamKey] = ()
+    condition: KeyCondition | None = None
 
 
 class Appender:
     """Stores Records requests. Their parsed records are held only under a permit."""
 
-    def __init__(self, raft_group: RaftGroup, producers: ProducerService, limits: Limits) -> None:
+    def __init__(
+        self, raft_group: RaftGroup, producers: ProducerService, conditions: KeyConditions, limits: Limits
+    ) -> None:
         self._raft_group = raft_group
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
         self._producers = producers
+        self._conditions = conditions
         self._limits = limits
         self._chains = Chains(raft_group)
         self._conversions = raft_group.conversions.writes
@@ -120,12 +128,23 @@ class Appender:
             proposal = await self._convert(raws, call, attempt, permit)
         if proposal is None:
             return [await self._open_producer(call)]
-        if attempt.sequences is None:
-            committed = await call.writes.follow(self._consensus.propose(proposal, deadline.left_s))
+        begin = partial(self._begin, attempt, call)
+        if attempt.condition is None:
+            committed = await begin(proposal, deadline.left_s)
         else:
-            outcome = self._chains.begin(attempt.sequences.producer, proposal, deadline.left_s)
-            committed = await call.writes.follow(outcome)
+            committed = await self._conditions.submit([attempt.condition], proposal, deadline, begin=begin)
         return await self._responses(attempt, committed)
+
+    def _begin(
+        self, attempt: _Attempt, call: Call, proposal: Proposal, timeout_s: float
+    ) -> Awaitable[Committed]:
+        if attempt.sequences is None:
+            return call.writes.follow(self._consensus.begin(proposal, timeout_s))
+        producer = attempt.sequences.producer
+        # A condition holds only at the head of the queue, from where it must not overtake a chain.
+        if attempt.condition is not None and self._chains.is_in_flight(producer):
+            raise Busy("another attempt of this producer is in flight")
+        return call.writes.follow(self._chains.begin(producer, proposal, timeout_s))
 
     async def _open_producer(self, call: Call) -> bytes:
         if not self._machine.membership:  # it follows the first election at once, and the router retries
@@ -150,6 +169,9 @@ class Appender:
         packer = Packer(self._limits, permit)
         layouts = await self._add_records(requests, call, attempt, packer)
         guards = _guards(first, layouts[first.topic])
+        if first.HasField("conditional"):
+            topic = self._raft_group.reader.topic(first.topic, layouts[first.topic].topic_id)
+            attempt.condition = await condition_of(topic, first.conditional, permit)
         await permit.spend(len(requests) * _REQUEST_US)
         appends = await packer.batches()
         attempt.batches = [(append.topic.topic_id, append.partition) for append in appends]
@@ -182,7 +204,7 @@ class Appender:
                 default_key = attempt.sequences.default_key(request)
             topic_id, count = layouts[name]
             partitions = await packer.partitions(request, count, default_key)
-            await packer.add(topics[name], request.records, partitions, now_ms)
+            await packer.add(topics[name], records_of(request), partitions, now_ms)
             attempt.placements.append(Placement(topic_id, partitions))
             attempt.records += len(partitions)
         return layouts
@@ -223,10 +245,14 @@ def work_us(raws: Sequence[bytes]) -> int:
 
 
 def _check_purpose(request: ProduceRecordsRequest) -> None:
-    if request.open_producer and (request.records or request.producer_id):
+    is_conditional = request.HasField("conditional")
+    if request.open_producer and (request.records or is_conditional or request.producer_id):
         raise Refusal(Reason.BAD_REQUEST, "open_producer: send it without records and producer_id")
-    if not (request.open_producer or request.records):
-        raise Refusal(Reason.BAD_REQUEST, "records: expected at least one record")
+    if is_conditional and request.records:
+        raise Refusal(Reason.BAD_REQUEST, "records, conditional: put all records into `conditional`")
+    if not (request.open_producer or records_of(request)):
+        name = "conditional.records" if is_conditional else "records"
+        raise Refusal(Reason.BAD_REQUEST, f"{name}: expected at least one record")
 
 
 def _guards(request: ProduceRecordsRequest, layout: Layout) -> list[entry_pb2.Operation]:

@@ -41,7 +41,10 @@ class Chains:
         """Return whether a chain may be proposed now. A single request always may."""
         consensus = self._consensus
         is_settled = consensus.is_leader and consensus.applied_index >= self._unsettled_index
-        return is_settled and producer not in self._in_flight
+        return is_settled and not self.is_in_flight(producer)
+
+    def is_in_flight(self, producer: int) -> bool:
+        return producer in self._in_flight
 
     def begin(self, producer: int, proposal: Proposal, timeout_s: float) -> asyncio.Future[Committed]:
         """Propose a request or a chain, prepared from the current state. Raises Busy."""

@@ -2,8 +2,8 @@
 
 No request may be stored after a refused one. So one command appends the records of a whole group, and is
 applied as a whole or not at all. A command checks its guards before any append, so a request with
-`expected_end_offset` starts a new group. The requests of a group have no producer, or consecutive sequences
-of the same one.
+`expected_end_offset` starts a new group. A conditional request is alone, because it may have to wait for its
+key, and a chain must not. The requests of a group have no producer, or consecutive sequences of the same one.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ def groups_of(requests: Iterable[ProduceRecordsRequest]) -> Iterator[list[Produc
         count = len(request.records)
         # Only appends can share a command, and the header of a delayed job's batch holds that job's delay.
         is_alone = not count or request.open_producer or request.topic.startswith(PREFIX)
+        is_alone = is_alone or request.HasField("conditional")
         records += count
         # A command with more records would lose the hashes that key guards need.
         if group and (is_closed or is_alone or records > KEY_HASHES_MAX or not _follows(group[-1], request)):

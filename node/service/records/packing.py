@@ -13,6 +13,7 @@ from quorumlog.node.config.node_config import Limits
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.service.appending.append_request import BATCH_US, AppendRequest
 from quorumlog.node.service.batch_contents import BatchContents
+from quorumlog.node.service.records.conditional import records_of
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import BatchTooLarge, columns_body, last_timestamp, seal
 from quorumlog.proto.partitioning import partition_of_key
@@ -45,11 +46,12 @@ class Packer:
 
     async def partitions(self, request: ProduceRecordsRequest, count: int, default_key: bytes) -> list[int]:
         """Return each record's partition, out of `count`. Records without a key follow `default_key`."""
+        records = records_of(request)
         if count == 1 or request.HasField("partition"):
-            return [request.partition] * len(request.records)
+            return [request.partition] * len(records)
         default = partition_of_key(default_key, count)
         partitions: list[int] = []
-        for record in request.records:
+        for record in records:
             if record.partition:
                 problem = "a record's `partition` is set only by reads; clear it, or set that of the request"
                 raise Refusal(Reason.BAD_REQUEST, f"records[{len(partitions)}]: {problem}")

@@ -14,8 +14,10 @@ from quorumlog.node.requests.admission import Admission, Route
 from quorumlog.node.requests.call import Call, WriteRouter, handles, parse
 from quorumlog.node.requests.message_groups import pack, unpack_requests, unpack_responses
 from quorumlog.node.requests.runner import ListenerCall
+from quorumlog.node.service.appending.key_conditions import KeyConditions
 from quorumlog.node.service.appending.producers import ProducerService
 from quorumlog.node.service.records.appender import Appender, work_us
+from quorumlog.node.service.records.conditional import records_of
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.records_pb2 import ProduceRecordsRequest
@@ -32,9 +34,14 @@ class RecordProduceService:
     """Admits Records requests, and routes them to the leader's Appender."""
 
     def __init__(
-        self, raft_group: RaftGroup, router: WriteRouter, limits: Limits, admission: Admission
+        self,
+        raft_group: RaftGroup,
+        router: WriteRouter,
+        limits: Limits,
+        admission: Admission,
+        conditions: KeyConditions,
     ) -> None:
-        self.appender = Appender(raft_group, ProducerService(raft_group, router), limits)
+        self.appender = Appender(raft_group, ProducerService(raft_group, router), conditions, limits)
         self._router = router
         self._admission = admission
         self._conversions = raft_group.conversions.writes
@@ -95,7 +102,7 @@ class RecordProduceService:
         raw, *_ = await unpack_requests(raw)
         async with self._conversions.permit(work_us([raw])):
             request = await parse(ProduceRecordsRequest, raw)
-            return bool(request.producer_id) or not request.records
+            return bool(request.producer_id) or not records_of(request)
 
 
 @contextmanager
