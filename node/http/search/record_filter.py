@@ -13,11 +13,11 @@ from __future__ import annotations
 import json
 import operator
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.proto.batch import Record
+from quorumlog.proto.batch import BatchColumns, Record
 from quorumlog.proto.reason import Reason
 
 JSON_BYTES_MAX: Final = 256 * 1024  # the parser cannot be interrupted, not even in a thread
@@ -75,6 +75,17 @@ class RecordFilter:
         self._header, equals, value = given["header"].partition("=")
         self._header_value = value.encode() if equals else None
         self._conditions = _parse(given["json"].strip())
+
+    @property
+    def exact_key(self) -> bytes | None:
+        """The key of all matching records, if the filter has one that is no prefix."""
+        return self._key if self._key and not self._key.endswith(b"*") else None
+
+    def with_exact_key(self, columns: BatchColumns, indexes: Iterable[int]) -> Iterable[int]:
+        """Return those of a batch's records that have `exact_key`, or all if there is none."""
+        if (key := self.exact_key) is None:
+            return indexes
+        return () if (keys := columns.keys) is None else [each for each in indexes if keys[each] == key]
 
     def matches(self, record: Record) -> bool:
         """Return True if the record meets all conditions."""

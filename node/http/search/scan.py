@@ -62,10 +62,14 @@ class PartitionCursor:
         self._batches: list[service_pb2.FetchedBatch] = []  # a stack: the next batch is last
 
     @property
-    def left(self) -> int:
-        """The number of offsets still to scan in this partition. Retention may reduce it at any time."""
+    def unread(self) -> range:
+        """The offsets still to scan in this partition. Retention may delete some at any time."""
         start = self.place.partition.start_offset
-        return max(0, self.position - start if self.backwards else self._end - max(start, self.position))
+        return range(start, self.position) if self.backwards else range(max(start, self.position), self._end)
+
+    @property
+    def left(self) -> int:
+        return len(self.unread)
 
     @property
     def lost(self) -> int:
@@ -79,7 +83,7 @@ class PartitionCursor:
         if self._batches:
             return self._batches[-1].append_time_ms
         while self.left:
-            time_ms = await (self._select_before() if self.backwards else self._select_after())
+            time_ms = await self._select()
             if time_ms is not None:
                 return time_ms
             await budget.rest()
@@ -112,6 +116,10 @@ class PartitionCursor:
             return
         if not self._batches:  # all are redacted
             self.position = selected.offset if self.backwards else selected.next_offset
+
+    async def _select(self) -> int | None:
+        """Select the next batches, and return the append time of the first to read. None: try again."""
+        return await (self._select_before() if self.backwards else self._select_after())
 
     async def _select_after(self) -> int | None:
         self.position = max(self.position, await self._reader.earliest(self.place))
@@ -198,7 +206,8 @@ class Scan:
             base, deltas, origin = batch.base_offset, columns.offset_deltas, cursor.origin(batch)
             first = bisect_left(deltas, cursor.place.partition.start_offset - base)
             at = max(first, bisect_left(deltas, cursor.position - base))
-            for index in reversed(range(first, at)) if cursor.backwards else range(at, len(deltas)):
+            indexes = reversed(range(first, at)) if cursor.backwards else range(at, len(deltas))
+            for index in self._wanted.with_exact_key(columns, indexes):
                 offset, record = base + deltas[index], columns.record(index)
                 cursor.position = offset if cursor.backwards else offset + 1
                 self.scanned += 1

@@ -11,6 +11,7 @@ from starlette.responses import JSONResponse, Response, StreamingResponse
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.http import query
 from quorumlog.node.http.app import Handler
+from quorumlog.node.http.search.key_cursor import through_index
 from quorumlog.node.http.search.live_tail import EVENT_RECORDS, LiveTails
 from quorumlog.node.http.search.record_filter import RecordFilter
 from quorumlog.node.http.search.record_json import record_detail, record_preview
@@ -64,12 +65,12 @@ class RecordViews:
         wanted = RecordFilter(request.query_params)
         limit = min(query.number(request, "limit") or RECORDS_MAX, RECORDS_MAX)
         positions = await self._positions(request, viewer, places, backwards)
-        cursors = [
+        cursors: Sequence[PartitionCursor] = [
             PartitionCursor(self._raft_group, place, position, backwards=backwards)
             for place, position in zip(places, positions, strict=True)
         ]
         scan = Scan(self._reads, wanted, limit, record_preview)
-        await self._run(viewer, places[0].topic, scan, cursors)
+        cursors = await self._run(viewer, places[0].topic, scan, cursors, wanted.exact_key)
         left = sum(cursor.left for cursor in cursors)
         numbers = places[0].topic.topic_id, *(cursor.position for cursor in cursors)
         return JSONResponse(
@@ -104,9 +105,14 @@ class RecordViews:
         return StreamingResponse(events, media_type="text/event-stream")
 
     async def _run(
-        self, viewer: Caller, topic: Topic, scan: Scan, cursors: Sequence[PartitionCursor]
-    ) -> None:
-        """Run a record search, and charge all bytes that it reads to the user's read quota."""
+        self,
+        viewer: Caller,
+        topic: Topic,
+        scan: Scan,
+        cursors: Sequence[PartitionCursor],
+        key: bytes | None = None,
+    ) -> Sequence[PartitionCursor]:
+        """Run a record search, charge what it reads to the user's quota, and return the moved cursors."""
         call = HttpCall(viewer)
         quota = self._quota_of(call)
         await self._throttle.allow(call.owner, ASKING, 1)
@@ -117,11 +123,14 @@ class RecordViews:
             )
         self._scans += 1
         try:
+            if key is not None:
+                cursors = await through_index(self._raft_group, cursors, key)
             await scan.run(cursors)
         finally:
             self._scans -= 1
             quota.owe(sum(cursor.read_bytes for cursor in cursors))
         require_all_records(viewer, self._raft_group.machine, topic)  # it may have been revoked meanwhile
+        return cursors
 
     async def _places(self, request: Request, viewer: Caller, partition: int | None) -> list[TopicPartition]:
         """Return one partition of the requested topic, or all of them, if the viewer may read its records."""

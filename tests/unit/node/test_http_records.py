@@ -64,6 +64,9 @@ async def test_a_search_finds_what_a_consumer_reads(
         for order, direction in (("oldest", 1), ("newest", -1)):
             found = (await search(node, order=order, limit=limit))[::direction]
             assert [[each["offset"] for each in found if each["partition"] == n] for n in (0, 1)] == expected
+            for key in {each["key"]["text"] for each in found[:3] + found[-3:] if each["key"]}:
+                of_key = (await search(node, order=order, limit=limit, key=key))[::direction]
+                assert of_key == [each for each in found if each["key"] and each["key"]["text"] == key]
     assert (await step(node, f"/0/{len(sent[0]) - 1}")).status == 404, "redacted"
 
 
@@ -180,7 +183,25 @@ async def test_a_search_counts_against_quotas_though_nothing_matches(node, clien
     await client.create_topic("users", 1)
     await node.produce(batch_of("users", [bytes(100_000)]))
     await client.set_quota("http", consume_bytes_per_s=1_000)
-    assert (await step(node, key="none")).status == 200
-    refused = await step(node, key="none")
+    assert (await step(node, value="none")).status == 200
+    refused = await step(node, value="none")
     assert refused.status != 200
     assert "exceeded its quota" in refused.text
+
+
+async def test_a_search_for_a_key_reads_only_its_batches(node, client):
+    await client.create_topic("users", 2)
+    for partition in (1, 0, 1):
+        await client.append("users", b"small", key=b"ada", partition=partition)
+        await client.append("users", bytes(100_000), key=b"adam", partition=partition)
+    await client.set_quota("http", consume_bytes_per_s=20_000)
+    for _ in range(3):
+        assert [(each["partition"], each["offset"]) for each in await search(node, key="ada")] == [
+            (1, 2),
+            (0, 0),
+            (1, 0),
+        ]
+    assert await offsets(node, key="ada", partition=1, offset=1, order="oldest") == [2]
+    assert await offsets(node, key="ada", partition=1, offset=1) == [0]
+    assert await search(node, key="ada", value="other") == await search(node, key="nobody") == []
+    assert len(await search(node, key="ada*")) == 6
