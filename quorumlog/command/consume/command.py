@@ -43,7 +43,7 @@ Values of -o:
   milliseconds since 1970 (10 or 13 digits), or relative to now: -90s -1h30m -2d
 
 Offsets and counts apply to each partition. With -r the newest record comes first, and reading stops at the
-oldest.
+oldest. With --exact-key, -o can be start, end, @TIME or -N, which counts the key's records.
 """
 _TAIL = f"""\
 Print the last records of topics, then wait for new ones, as tail -f does for a file.
@@ -95,6 +95,11 @@ _READING = (
         type=_pattern,
         metavar="REGEX",
         help="only records whose key matches this regular expression",
+    ),
+    click.Option(
+        ["--exact-key"],
+        metavar="KEY",
+        help="only the records of this key, in the order of the log; unlike --key, it needs no scan",
     ),
     click.Option(
         ["--value"],
@@ -150,7 +155,8 @@ _READING = (
         "quorumlog consume orders -e                 all existing records",
         "quorumlog consume orders -o @-1h:end -J     the last hour, as JSON lines",
         "quorumlog consume orders -r -n 1            the newest record",
-        "quorumlog consume orders --key '^table-7$'  the records of one key",
+        "quorumlog consume orders --exact-key bob    the records of one key",
+        "quorumlog consume orders --key '^table-'    those of several keys",
         "quorumlog consume 'logs\\..*' --regex -f pretty",
         "quorumlog consume orders -p 0 -o 100:200    offsets 100 to 199 of a partition",
         "quorumlog consume orders -f '%T %k %v\\n'    with times and keys",
@@ -219,6 +225,7 @@ async def consume(options: Options) -> int:
     example=(
         "quorumlog tail orders                    the last 10 records, then new ones",
         "quorumlog tail orders payments -n 0      only new records",
+        "quorumlog tail orders --exact-key bob    a key's last 10 records, then new ones",
         "quorumlog tail orders -n 100 -e | less   the last 100 records, then stop",
     ),
 )
@@ -228,7 +235,7 @@ async def consume(options: Options) -> int:
     type=whole(0, MAX_INT63),
     default=_TAIL_COUNT,
     metavar="N",
-    help=f"start with the last N records of each partition (default: {_TAIL_COUNT})",
+    help=f"start with the last N records of each partition, or of --exact-key (default: {_TAIL_COUNT})",
 )
 async def tail(options: Options) -> int:
     start: Start = -options.lines or "latest"
@@ -247,6 +254,7 @@ async def _print(
 ) -> int:
     """Print records until the record count, the end offset or the idle timeout is reached."""
     from quorumlog.command.consume.group_end import POLL_MS, GroupEnd, end_offsets
+    from quorumlog.command.consume.one_key import check_options, print_key
     from quorumlog.command.consume.printer import Selection, cancel_on_broken_pipe, show_of
     from quorumlog.command.terminal.open_transactions import noting_open_transactions
 
@@ -256,6 +264,11 @@ async def _print(
     format_ = "json" if options.as_json else options.format
     show = show_of(format_, meta_only=options.meta_only, selection=selection)
     left = sys.maxsize if most is None else most
+    if options.exact_key is not None:
+        check_options(options, start, end)
+        async with client_of(options) as client:
+            await print_key(client, options, show, start, end, left, reverse=reverse)
+        return 0
     async with client_of(options) as client:
         topics = await _matching(client, options.topics) if options.regex else options.topics
         consumer = client.consumer(

@@ -6,15 +6,15 @@ import asyncio
 import json
 import re
 import sys
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from itertools import compress
 from textwrap import indent
-from typing import Any, TypeAlias
+from typing import Any, Protocol, TypeAlias
 
 from quorumlog.client.base.errors import UnknownOption
-from quorumlog.client.base.records import Record, RecordBatch
+from quorumlog.client.base.records import Record
 from quorumlog.command.shell.exact_json import dumps, loads
 from quorumlog.command.shell.templates import Field, Part, parse_template
 from quorumlog.command.terminal.blocking_output import has_hung_up
@@ -68,7 +68,17 @@ _HEADER_GETTERS: dict[str, _Getter] = {
 }
 _SAME = {"s": "v", "S": "V"}
 
-Show: TypeAlias = Callable[[RecordBatch, int], int]  # prints up to N records, returns the count
+
+class Batch(Protocol):
+    """Records that are printed together, such as a RecordBatch."""
+
+    @property
+    def values(self) -> Sequence[bytes | None]: ...
+
+    def records(self) -> Iterable[Record]: ...
+
+
+Show: TypeAlias = Callable[[Batch, int], int]  # prints up to N records, returns the count
 
 _POLL_S = 0.5
 
@@ -119,13 +129,13 @@ class Selection:
         """Whether every record matches."""
         return self.key is None and self.value is None
 
-    def values(self, batch: RecordBatch) -> list[bytes | None]:
+    def values(self, batch: Batch) -> list[bytes | None]:
         """Return the values of matching records."""
         if self.is_everything:
             return list(batch.values)
         return list(compress(batch.values, map(self._matches(), batch.records())))
 
-    def records(self, batch: RecordBatch) -> list[Record]:
+    def records(self, batch: Batch) -> list[Record]:
         """Return the matching records."""
         return list(batch.records() if self.is_everything else filter(self._matches(), batch.records()))
 
