@@ -1731,7 +1731,7 @@ class Client(Surface):
         key: bytes,
         cursor: str | None = None,
         start: Start = "earliest",
-        end: Literal["latest"] | None = None,
+        end: End = None,
         reverse: bool = False,
         from_node: str | None = None,
         consistency: Consistency = "session",
