@@ -28,7 +28,7 @@ from quorumlog.storage.log import Log
 
 logger = logging.getLogger(__name__)
 
-DIRECTORY: Final = "key-index"  # in the data directory
+DIRECTORY: Final = "key-index"  # beside the segments and the archive
 _UNFINISHED: Final = ".tmp"
 _SPARE_BYTES: Final = 256 << 20  # of the disk stay free, so that an index does not cause a refused write
 _STEP_ENTRIES: Final = 4_096

@@ -230,6 +230,14 @@ class LocalConsensus:
             lambda done: resolve(done.exception() or done.result())
         )
 
+    def queue_head(self) -> list[Proposal]:
+        """See Consensus. Here, nothing overtakes a waiting proposal."""
+        return [proposal for proposal, _ in self._waiting]
+
+    def entries_after(self, index: int) -> list[Frame | None]:
+        """See Consensus."""
+        return [None] * (self.applied_index - index)
+
     def catch_up(self) -> None:
         """See Consensus."""
 
