@@ -224,8 +224,8 @@ async def consume(options: Options) -> int:
     notes=_FORMAT,
     example=(
         "quorumlog tail orders                    the last 10 records, then new ones",
+        "quorumlog tail orders --exact-key bob    the same for one key",
         "quorumlog tail orders payments -n 0      only new records",
-        "quorumlog tail orders --exact-key bob    a key's last 10 records, then new ones",
         "quorumlog tail orders -n 100 -e | less   the last 100 records, then stop",
     ),
 )

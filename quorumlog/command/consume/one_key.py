@@ -59,7 +59,7 @@ async def print_key(
         options.topics[0],
         key=os.fsencode(options.exact_key),
         start=start or "earliest",
-        end=end,
+        end=None if end is None else "latest",
         reverse=reverse,
         from_node=options.node,
         consistency=options.consistency,
