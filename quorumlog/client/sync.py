@@ -1824,7 +1824,7 @@ class Client(Surface):
         None.
         `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
 
-        With `key`, the result is a KeyConsumer, which replays and then follows that key of one topic in
+        With `key`, the resulting KeyConsumer replays and then follows that key of one topic, in
         the order of the log. Its `start` is "earliest", "latest", a time, an age, or -N for the key's last N
         records, and its `end` is None or "latest". It has no group, partitions or buffer sizes.
 

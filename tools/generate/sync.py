@@ -37,7 +37,6 @@ CHANGES = {
     r"\basync (def|with|for)\b": r"\1",
     r"\bawait ": "",
     r"\bAsync(Client|Producer|Consumer|Transaction|Outbox|Processor|Queue|Job|Table|Scan|Iterator)\b": r"\1",
-    r"\b(a)n AsyncKeyConsumer\b": r"\1 KeyConsumer",
     r"\bAsyncKeyConsumer\b": "KeyConsumer",
 }
 # The helper of the template that gives a generated method its WaitLimit. The first pattern that matches wins.

@@ -47,7 +47,7 @@ USUAL: dict[str, Any] = {
     "consistency": "session",
     "moment": 0,
     "value": b"v",
-    "key": None,
+    "key": b"k",
     "position": None,
     "headers": None,
     "timestamp_ms": 5,
@@ -145,6 +145,9 @@ USUAL: dict[str, Any] = {
     "on_error": "raise",
     "tombstones": False,
     "binary": "refuse",
+    "if_unchanged": False,
+    "reverse": False,
+    "cursor": None,
 }
 USUAL_BY_METHOD = {"scan": {"values": "json", "partitions": [0], "start": "earliest", "headers": False}}
 # What ends the client that the others need, or takes its cluster apart.
