@@ -16,7 +16,7 @@ from quorumlog.storage.format.offset_index import BatchRow
 RECORD_US: Final = 3  # to decode or encode one in Python
 HEADER_US: Final = 2
 COPIED_BYTES_PER_US: Final = 500
-KEYS_PER_US: Final = 4  # to compare them with the key that a read follows
+KEYS_PER_US: Final = 4  # to compare or hash them
 KEYS_PER_STEP: Final = 1024
 _BATCH_US: Final = 20
 _HEADER_BYTES_PER_US: Final = 8

@@ -2,11 +2,12 @@
 
 Each partition is read in the order of its offsets. If several have candidates, the next record is the one
 with the lowest append time, Raft index and partition. The time comes first because it is the only one that
-merged batches and backups keep for each record.
+backups keep.
 """
 
 from __future__ import annotations
 
+import itertools
 from bisect import bisect_right, insort
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
@@ -29,11 +30,13 @@ from quorumlog.storage.record_index import may_be_indexed
 _CANDIDATES_MAX: Final = 512  # of one partition, from one lookup
 _CANDIDATES_MIN: Final = 8  # even for one record, because some may be of deleted records
 _INTERLEAVED_MAX: Final = 16  # candidates at a time, while another partition may have the next record
-_NEAR_OFFSETS: Final = 32  # in a large batch, such candidates share an excerpt
+_EXCERPT_BYTES: Final = 100 << 10  # loading so much of a batch takes as long as an excerpt for one record
+_PAGE_BYTES: Final = 2 * DEFAULT_BYTES
 _UNRESERVED_BYTES: Final = 16 << 10
 _WINDOW_US: Final = 100
 
 _Order: TypeAlias = tuple[int, ...]  # ascending in the direction of the search; () if it is unknown
+_ALONE: Final = (0,)  # the order of the only partition that is left
 OnUnreadable: TypeAlias = Callable[[TopicPartition, range], None]
 
 
@@ -138,31 +141,31 @@ class KeySearch:
         place, head = TopicPartition(self._index.topic, number), self._candidates[number][0]
         width = min(self._width, limits.records, _CANDIDATES_MAX if rival is None else _INTERLEAVED_MAX)
         try:
-            selected, records, last = await self._load(place, width, limits)
+            selected, page, last = await self._load(place, width, limits, is_ordered=rival is not None)
         except (Refusal, StorageError) as error:
             if (start := place.partition.start_offset) > head:
                 self._pass(number, 0 if self._reverse else start - 1)
                 return ()
             return await self._handle(error, place, rival)
-        order: _Order = ()
-        for record in reversed(records) if self._reverse else records:
-            if rival is not None and (order := self._order_of(record, selected)) > rival:
-                self._pass(number, record.offset - self._signed(1))
-                return order
-            limits.size -= RECORD_BYTES + record.ByteSize()
-            if limits.size < 0 and response.records:
-                self._pass(number, record.offset - self._signed(1))
-                return order
-            if not self.chosen or self.chosen[-1] is not selected:
-                self.chosen.append(selected)
-            response.records.append(record)
-            limits.records -= 1
-        self._pass(number, last)
-        return order or (() if rival is not None else (0,))
+        records = page.response.records[:: self._signed(1)]
+        orders = self._orders(page)
+        count = len(records) if rival is None else bisect_right(orders, rival)
+        if count < len(records) or (size := _PAGE_BYTES - page.bytes_left) > limits.size:
+            sizes = list(itertools.accumulate(RECORD_BYTES + each.ByteSize() for each in records[:count]))
+            fitting = max(bisect_right(sizes, limits.size), 0 if response.records else min(1, count))
+            size, count = sizes[-1] if sizes else 0, fitting  # if one does not fit, the page is full
+        if count:
+            self.chosen.append(selected)
+            response.records.extend(records[:count])
+        limits.records, limits.size = limits.records - count, limits.size - size
+        self._pass(number, last if count == len(records) else records[count].offset - self._signed(1))
+        return _ALONE if rival is None else orders[min(count, len(orders) - 1)] if orders else ()
 
-    def _order_of(self, record: Record, selected: Selection) -> _Order:
-        row = next(row for _, row in selected.located if record.offset < row.next_offset)
-        return tuple(map(self._signed, (record.append_time_ms, row.raft_index, record.partition)))
+    def _orders(self, page: Page) -> list[_Order]:
+        """Return the order of each record, in the direction of the search, if the page has asked for it."""
+        pairs = zip(page.response.records, page.raft_indexes or (), strict=False)
+        orders = [(record.append_time_ms, raft_index, page.partition) for record, raft_index in pairs]
+        return [tuple(map(self._signed, each)) for each in orders[:: self._signed(1)]]
 
     async def _handle(self, error: Exception, place: TopicPartition, rival: _Order | None) -> _Order:
         """Raise an error, unless it is about records whose turn has not come, or that are to be skipped."""
@@ -189,29 +192,29 @@ class KeySearch:
         raise error
 
     async def _load(
-        self, place: TopicPartition, width: int, limits: Limits
-    ) -> tuple[Selection, Sequence[Record], int]:
+        self, place: TopicPartition, width: int, limits: Limits, *, is_ordered: bool
+    ) -> tuple[Selection, Page, int]:
         """Verify up to `width` candidates. Return their batches, their records, and the last one's offset."""
         candidates, excerpts = self._candidates[place.number], self._raft_group.excerpts
-        single = await self._select(place, range(candidates[0], candidates[0] + 1))
-        count = _near(candidates, single, width)
-        while True:
-            first, last = sorted((candidates[0], candidates[count - 1]))
-            offsets = range(first, last + 1)
-            selected = single if count == 1 else await self._select(place, offsets)
-            if selected.next_offset > last:
+        selected = await self._select(place, range(candidates[0], candidates[0] + 1))
+        count = _together(candidates[:width], selected)
+        for attempt in itertools.count():
+            chosen = candidates[:count][:: self._signed(1)]
+            offsets = range(chosen[0], chosen[-1] + 1)
+            if count > 1 or attempt:
+                selected = await self._select(place, offsets)
+            if selected.next_offset >= offsets.stop:
                 if limits.reserve is not None and selected.size > _UNRESERVED_BYTES:
                     await limits.reserve(selected.size)
                 narrowed = excerpts.narrow_now(selected, len(offsets))
                 selected = await excerpts.narrow(selected, len(offsets)) if narrowed is None else narrowed
-                batches = await self._raft_group.encoder.batches(selected, merges=width > _INTERLEAVED_MAX)
-                page = Page(
-                    place.number, offsets, count, 2 * DEFAULT_BYTES, ConsumeRecordsResponse(), True, self._key
-                )
-                if await self._unpacker.fill(page, batches) > last and selected.next_offset > last:
-                    return selected, page.response.records, candidates[count - 1]
-            single = await self._select(place, range(candidates[0], candidates[0] + 1))
+                batches = await self._raft_group.encoder.batches(selected, merges=True)
+                page = Page(place.number, offsets, count, _PAGE_BYTES, ConsumeRecordsResponse(), True)
+                page.key, page.candidates, page.raft_indexes = self._key, chosen, [] if is_ordered else None
+                if min(await self._unpacker.fill(page, batches), selected.next_offset) >= offsets.stop:
+                    break
             self._width = count = max(1, count // 2)
+        return selected, page, candidates[count - 1]
 
     async def _select(self, place: TopicPartition, offsets: range) -> Selection:
         return await self._reader.select(
@@ -219,16 +222,15 @@ class KeySearch:
         )
 
 
-def _near(candidates: Sequence[int], single: Selection, width: int) -> int:
-    """Return how many candidates to load with the first: those next to each other, or in its batch."""
-    batch, distance = range(0), 0
-    for _, row in single.located:
+def _together(candidates: Sequence[int], first: Selection) -> int:
+    """Return how many candidates to load with the first: those in its batch, and then consecutive ones."""
+    count = 1
+    for _, row in first.located:
         batch = range(row.base_offset, row.next_offset)
-        distance = _NEAR_OFFSETS if may_be_indexed(row) else row.span
-    count, end = 1, min(width, len(candidates))
-    while count < end and abs(candidates[count] - candidates[count - 1]) <= (
-        distance if candidates[count] in batch else 1
-    ):
+        count = max(1, sum(1 for _ in itertools.takewhile(batch.__contains__, candidates)))
+        if may_be_indexed(row) and count * _EXCERPT_BYTES < row.body_size:
+            count = 1
+    while count < len(candidates) and abs(candidates[count] - candidates[count - 1]) == 1:
         count += 1
     return count
 

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from itertools import groupby
+from functools import partial
 from operator import attrgetter
 from typing import Final
 
 from quorumlog.node.base.conversion_budget import ConversionQueue, Permit
-from quorumlog.node.base.decoding import HEADER_US, KEYS_PER_STEP, KEYS_PER_US, parse_batch, total_us
+from quorumlog.node.base.decoding import HEADER_US, parse_batch, total_us
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.reading.batch_loader import Batches
 from quorumlog.proto import batch_pb2
@@ -25,7 +25,6 @@ RECORD_BYTES: Final = 48
 _HEADER_BYTES: Final = 16
 _STEP_RECORDS: Final = 256
 _UNPACK_US: Final = 1  # for a record without headers; protobuf does most of the work
-_RUN_US: Final = 5  # for each run of consecutive records with the key of a page
 _CACHED_BYTES_MAX: Final = 8 * MIB
 
 
@@ -40,6 +39,8 @@ class Page:
     response: ConsumeRecordsResponse
     with_append_times: bool = False
     key: bytes | None = None  # it takes only the records with this key
+    candidates: Sequence[int] = ()  # with `key`: the ascending offsets at which it can be
+    raft_indexes: list[int] | None = None  # if set, it gets that of each record
 
 
 class Unpacker:
@@ -81,48 +82,39 @@ class Unpacker:
     async def _add_batch(self, page: Page, row: BatchRow, batch: ParsedBatch, permit: Permit) -> int | None:
         """Add a batch's records. Return the offset of the first that does not fit, if any."""
         deltas = batch.offset_deltas
-        start = bisect_left(deltas, page.offsets.start - row.base_offset)
-        end = bisect_left(deltas, page.offsets.stop - row.base_offset)
+        positions: Sequence[int]
         if page.key is None:
-            return await self._add_run(page, row, batch, start, end, permit)
-        for first in range(start, end, KEYS_PER_STEP):
-            last = min(first + KEYS_PER_STEP, end)
-            for run in _runs_of(page.key, batch.keys(first, last) or (), first):
-                if (
-                    left_out := await self._add_run(page, row, batch, run.start, run.stop, permit)
-                ) is not None:
-                    return left_out
-                await permit.spend(_RUN_US)
-            await permit.spend((last - first) // KEYS_PER_US)
-        return None
-
-    async def _add_run(
-        self, page: Page, row: BatchRow, batch: ParsedBatch, position: int, end: int, permit: Permit
-    ) -> int | None:
-        """Add the records at the positions [position, end). Return as `_add_batch` does."""
-        while position < end and page.records_left > 0 and page.bytes_left > 0:
-            count = min(end - position, page.records_left, _STEP_RECORDS)
-            added = await self._add_records(page, row, batch, position, position + count, permit)
+            start = bisect_left(deltas, page.offsets.start - row.base_offset)
+            positions = range(start, bisect_left(deltas, page.offsets.stop - row.base_offset))
+        else:
+            positions = _positions_of(page.key, page.candidates, row, batch)
+        while positions and page.records_left > 0 and page.bytes_left > 0:
+            step = positions[: min(page.records_left, _STEP_RECORDS)]
+            added = await self._add_records(page, row, batch, step, permit)
             if page.with_append_times:
                 _set_append_times(page.response.records[-added:] if added else (), row, batch)
-            position += added
+            if page.raft_indexes is not None:
+                page.raft_indexes += _raft_indexes(row, batch, step[:added])
+            positions = positions[added:]
             page.records_left -= added
-            await permit.spend(count * _UNPACK_US)
-        if position < end:
-            return row.base_offset + batch.offset_deltas[position]
-        return None
+            await permit.spend(len(step) * _UNPACK_US)
+        return row.base_offset + deltas[positions[0]] if positions else None
 
     async def _add_records(
-        self, page: Page, row: BatchRow, batch: ParsedBatch, first: int, last: int, permit: Permit
+        self, page: Page, row: BatchRow, batch: ParsedBatch, positions: Sequence[int], permit: Permit
     ) -> int:
-        """Add the records at the positions [first, last), and return how many fit. A page's first does."""
-        count = last - first
-        values = batch.values(first, last)
-        keys = batch.keys(first, last) or [None] * count
-        time_deltas = batch.body.timestamp_deltas[first:last] or [0] * count
-        headers = _headers_between(batch, first, last)
-        records = page.response.records
-        for number, offset_delta in enumerate(batch.offset_deltas[first:last]):
+        """Add the records at these ascending positions, and return how many fit. A page's first does."""
+        count, first, last = len(positions), positions[0], positions[-1] + 1
+        times, keys = batch.body.timestamp_deltas, [page.key] * count
+        if last - first == count:
+            values, time_deltas = batch.values(first, last), times[first:last] or [0] * count
+            keys = list(batch.keys(first, last) or keys) if page.key is None else keys
+        else:
+            values = [batch.values(each, each + 1)[0] for each in positions]
+            time_deltas = [times[each] for each in positions] if times else [0] * count
+        headers = _headers_at(batch, positions)
+        records, deltas = page.response.records, batch.offset_deltas
+        for number, position in enumerate(positions):
             value = values[number]
             key = keys[number]
             record = records.add(
@@ -130,11 +122,11 @@ class Unpacker:
                 key=key,
                 timestamp_ms=batch.first_timestamp_ms + time_deltas[number],
                 partition=page.partition,
-                offset=row.base_offset + offset_delta,
+                offset=row.base_offset + deltas[position],
             )
             page.bytes_left -= RECORD_BYTES + len(value or b"") + len(key or b"")
-            if number in headers:
-                page.bytes_left -= await self._add_headers(record, headers[number], permit)
+            if position in headers:
+                page.bytes_left -= await self._add_headers(record, headers[position], permit)
             if page.bytes_left < 0 and len(records) > 1:
                 del records[-1]
                 return number
@@ -150,15 +142,16 @@ class Unpacker:
         return size
 
 
-def _runs_of(key: bytes, keys: Sequence[bytes | None], position: int) -> Iterator[range]:
-    """Yield the positions of each run of `key` in `keys`, the first of which is at `position`."""
-    if key not in keys:
-        return
-    for is_match, run in groupby(each == key for each in keys):
-        end = position + len(list(run))
-        if is_match:
-            yield range(position, end)
-        position = end
+def _positions_of(key: bytes, candidates: Sequence[int], row: BatchRow, batch: ParsedBatch) -> list[int]:
+    """Return the positions in a batch of the candidates that have the key."""
+    base, deltas, keys = row.base_offset, batch.offset_deltas, batch.body.keys
+    own = candidates[bisect_left(candidates, base) : bisect_left(candidates, row.next_offset)] if keys else ()
+    positions = [offset - base for offset in own]
+    if batch.count < row.span:
+        found = [(bisect_left(deltas, delta), delta) for delta in positions]
+        positions = [position for position, delta in found if delta in deltas[position : position + 1]]
+    # A null key is stored as an empty one.
+    return [each for each in positions if keys[each] == key and (key or batch.keys(each, each + 1) == [key])]
 
 
 def _set_append_times(records: Sequence[Record], row: BatchRow, batch: ParsedBatch) -> None:
@@ -170,14 +163,22 @@ def _set_append_times(records: Sequence[Record], row: BatchRow, batch: ParsedBat
         record.append_time_ms = time_ms
 
 
-def _headers_between(batch: ParsedBatch, first: int, last: int) -> dict[int, batch_pb2.RecordHeaders]:
-    """Return the headers of the records at the positions [first, last), by their distance from `first`."""
-    headers = batch.body.headers
-    if not headers:
+def _raft_indexes(row: BatchRow, batch: ParsedBatch, positions: Sequence[int]) -> list[int]:
+    if (parts := batch.parts) is None:
+        return [row.raft_index] * len(positions)
+    return [parts.raft_indexes[parts.number_at(batch.offset_deltas[each])] for each in positions]
+
+
+def _headers_at(batch: ParsedBatch, positions: Sequence[int]) -> dict[int, batch_pb2.RecordHeaders]:
+    """Return the headers of the records at these ascending positions, and possibly of others, by position."""
+    if not (headers := batch.body.headers):
         return {}
-    low = bisect_left(headers, first, key=attrgetter("position"))
-    high = bisect_left(headers, last, key=attrgetter("position"))
-    return {each.position - first: each for each in headers[low:high]}
+    rank = partial(bisect_left, headers, key=attrgetter("position"))
+    if positions[-1] - positions[0] < _STEP_RECORDS:
+        found = headers[rank(positions[0]) : rank(positions[-1] + 1)]
+    else:
+        found = [each for at in map(rank, positions) for each in headers[at : at + 1]]
+    return {each.position: each for each in found}
 
 
 def _undecodable(row: BatchRow, error: ValueError) -> Refusal:
