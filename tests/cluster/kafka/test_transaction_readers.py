@@ -209,6 +209,18 @@ def test_redacting_an_aborted_record_keeps_the_committed_value(quorumlog_kafka, 
     assert b"secret" not in wire.fetch("users").records
 
 
+def test_redacting_a_key_includes_its_aborted_and_open_records(quorumlog_kafka, wire):
+    client, topic, producer = quorumlog_kafka.client(), quorumlog_kafka.topic(), Transactional(wire)
+    wire.produce(topic, batch(Record(b"secret, committed", b"k")))
+    producer.write(topic, Record(b"secret, aborted", b"k"))
+    producer.abort()
+    producer.write(topic, Record(b"secret, open", b"k"), Record(b"kept", b"other"))
+    assert client.redact_key(topic, b"k") == 3
+    producer.commit()
+    assert read(client, topic) == [["other", "kept"]]
+    assert b"secret" not in wire.fetch(topic).records
+
+
 def test_a_record_limit_counts_only_committed_records(quorumlog_kafka, wire):
     client, topic = quorumlog_kafka.client(), quorumlog_kafka.topic()
     written = fill(wire, topic)

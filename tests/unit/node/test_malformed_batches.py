@@ -28,6 +28,7 @@ from tests.support.embedded.cleaning import group_of, is_on_disk, send, values
 from tests.support.kafka.wire import Wire, values_of
 from tests.support.keys import NEW, OLD, id_of, write_keys
 from tests.support.node.compaction import rewritten
+from tests.support.node.http import ask
 from tests.support.waiting import until
 
 SECRET = b"MALFORMED-SECRET"
@@ -101,6 +102,13 @@ async def contents(client):
 async def cli(node, *arguments):
     command = [Path(sys.executable).with_name("quorumlog"), "-s", node.address, *arguments]
     return await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True, timeout=60)
+
+
+async def test_redacting_a_key_warns_of_a_batch_that_it_cannot_search(log, caplog):
+    await fill(log, group_of(log))
+    assert await log.redact_key("orders", b"ada") == 2
+    assert caplog.text.count("run `quorumlog redact orders 0 1`") == 1
+    assert list(await contents(log)) == [1]
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -218,3 +226,12 @@ async def test_copy_and_kafka_consumers_continue_after_the_suggested_command(sta
         assert (await cli(node, *copy)).returncode == 0
         assert await client.end_offsets("again") == {0: 2}
     assert await asyncio.to_thread(fetch) == [b"last"]
+
+
+@pytest.mark.parametrize("order", ["oldest", "newest"])
+async def test_the_status_page_counts_it_in_a_search_for_a_key(start_node, order):
+    node = await start_node(http__listen="127.0.0.1:0")
+    async with AsyncClient(node.address) as client:
+        await fill(client, node.raft_group)
+    page = await ask(node, f"/topics/orders/records?key=ada&order={order}")
+    assert (sorted(each["offset"] for each in page["records"]), page["unreadable"]) == ([0, 3], 2)
