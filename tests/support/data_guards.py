@@ -13,7 +13,7 @@ DATA_GUARDS = {
     "unit/raft": "*",
     "unit/machine": "*",
     "unit/backup": "*",
-    "unit/embedded": "cleaning* closing failure redactions rewind",
+    "unit/embedded": "cleaning* closing failure redact* rewind",
     "unit/node": (
         "cleaner compaction copies cursors directory encryption group_expiry last_records m*_batches "
         "outcomes planner retention verify*"
