@@ -84,7 +84,8 @@ class CompareAndSet:
             try:
                 return await self._send(key, value, read, [guard])
             except errors.GuardFailed as error:
-                await self._learn(watch, read, error, topic_id)
+                if error.metadata.get("guard") == "newest":
+                    await self._learn(watch, read, error, topic_id)
         return None
 
     async def _learn(

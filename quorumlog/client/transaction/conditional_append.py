@@ -45,15 +45,19 @@ async def append_conditionally(
 ) -> RecordMetadata:
     """Commit the record exactly once. Raises GuardFailed, DeliveryTimeout, InvalidRequest."""
     connection.check_usable()
-    transactor, deadline = pool.take(), connection.deadline(connection.options.append_timeout_ms)
-    try:
-        return (await commit(connection, transactor, content, _OPTIONS, deadline)).records[0]
-    except errors.DeliveryTimeout:
-        raise
-    except errors.OutcomeUnknown as error:
-        raise errors.DeliveryTimeout(error.message, attempts=error.attempts) from error
-    except errors.Unavailable as error:
-        raise not_written(error) from error
-    finally:
-        if transactor.pending is None:
-            pool.release(transactor)
+    deadline = connection.deadline(connection.options.append_timeout_ms)
+    async with pool.append_slots:  # those that hold them have earlier deadlines
+        if deadline.is_over:
+            raise not_written(errors.Timeout("timed out behind other conditional appends"))
+        transactor = pool.take()
+        try:
+            return (await commit(connection, transactor, content, _OPTIONS, deadline)).records[0]
+        except errors.DeliveryTimeout:
+            raise
+        except errors.OutcomeUnknown as error:
+            raise errors.DeliveryTimeout(error.message, attempts=error.attempts) from error
+        except errors.Unavailable as error:
+            raise not_written(error) from error
+        finally:
+            if transactor.pending is None:
+                pool.release(transactor)

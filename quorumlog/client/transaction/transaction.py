@@ -6,7 +6,7 @@ import asyncio
 import datetime as dt
 import time
 from types import TracebackType
-from typing import Any, Generic, Literal
+from typing import Any, Final, Generic, Literal
 
 from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.arguments import HeadersArgument, Timestamp, delay_ms_of
@@ -24,6 +24,9 @@ from quorumlog.client.transaction.transactor import Attempt, OutcomeExpired, Tra
 from quorumlog.proto import service_pb2
 from quorumlog.proto.delays import Delay
 
+# Conditional appends in flight. Each has a producer id, and the cluster remembers only the last 10,000.
+APPENDS_MAX: Final = 256
+
 
 class TransactorPool:
     """A pool of transactional producers, since each concurrent transaction needs its own producer id."""
@@ -31,6 +34,7 @@ class TransactorPool:
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._idle: list[Transactor] = []
+        self.append_slots = asyncio.Semaphore(APPENDS_MAX)
 
     def take(self) -> Transactor:
         """Return an idle transactional producer, creating one if necessary."""

@@ -14,6 +14,7 @@ import pytest
 import quorumlog
 from quorumlog import GuardFailed, InvalidRequest, ProducerRecord, UnknownOption, WrongType
 from quorumlog.client.reads import key_source, paging
+from quorumlog.client.transaction.transaction import APPENDS_MAX
 from quorumlog.node.keys.topic_index import TopicIndex
 from tests.support.interruptions import Interruption, interrupted
 from tests.support.waiting import UNIT_S, eventually, until
@@ -150,6 +151,14 @@ async def test_an_append_needs_the_key_s_newest_record(log):
     await log.append("t", None, KEY)
     with pytest.raises(GuardFailed):  # a tombstone is a record
         await log.append("t", b"-1", KEY, if_unchanged=None)
+
+
+async def test_a_burst_of_conditional_appends_takes_few_producer_ids(path):
+    async with quorumlog.open_async(path) as log:
+        await log.create_topic("t")
+        appends = (log.append("t", b"v", b"%d" % each, if_unchanged=None) for each in range(2 * APPENDS_MAX))
+        assert len({each.offset for each in await asyncio.gather(*appends)}) == 2 * APPENDS_MAX
+        assert len(log._transactors._idle) <= APPENDS_MAX
 
 
 async def test_a_record_of_a_deleted_topic_fails_on_its_successor(log):
