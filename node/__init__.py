@@ -23,6 +23,7 @@ Layout:
     tiering/      tiered storage: the cluster's objects and manifest in a bucket
     cleaner/      retention, compaction and redaction
     raft_group/   one Raft group on this node: consensus, state machine, log; proposals
+    keys/         the key index of each topic that is read by key
     reading/      the read path, and what makes a follower read fresh
     base/         what all of these use: refusals, budgets, session tokens
     peers/        calls to other nodes: channels, forwarded writes, relayed streams, status

@@ -15,6 +15,7 @@ Directory of a group:
     group-0/log/<base>.state     snapshot of the state machine as of entry base - 1
     group-0/log/*.tmp            unfinished; removed when the log is opened, or finished (INSTALLING)
     group-0/archive/<sum>.data   older records of one topic, written by the cleaner
+    group-0/key-index/*.keys     key hash -> offset; derived, and local to the node: see storage/keys/
 
 Frame: header (48 bytes), payload. Frames follow each other without gaps.
 
