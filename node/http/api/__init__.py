@@ -7,6 +7,6 @@ decides nothing about routing, retries, consistency, grants or quotas.
     exchange    reads its body and writes its response, within the node's memory budgets
     fields      lists what it may contain; `requests` parses by these tables, and `openapi` publishes them
     responses   converts the handlers' responses to JSON, and `errors` their refusals
-    events      follows a topic as server-sent events
+    events      follows a topic as server-sent events, and `audience` shares a page among such streams
     dump        streams it to its current end as JSON Lines
 """

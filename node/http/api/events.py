@@ -3,19 +3,22 @@
     id: CURSOR
     data: {"partition":2,"offset":11,...}
 
-This only formats the pages of a Records read. A stream holds one page at a time.
+This only formats the pages of a Records read. A stream holds one page at a time, and streams at the same
+position share it: see audience.py.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from dataclasses import replace
 from itertools import groupby
 from operator import attrgetter
 from typing import Final
 
+from quorumlog.node.http.api.audience import Audience, Events
 from quorumlog.node.http.api.call import JsonCall, work_us
 from quorumlog.node.http.api.errors import RETRY_CODES, code_of, error_json, invalid
+from quorumlog.node.http.api.exchange import Exchange, body_chunks
 from quorumlog.node.http.api.responses import add_record
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -75,6 +78,7 @@ class EventStreams:
         self._reads = services.reads
         self._pager = services.record_reads.pager
         self._check_serving = check_serving
+        self._waiting: dict[Hashable, Audience] = {}  # by the rules and the position of its stream
 
     async def follow(self, raw: bytes, call: EventCall) -> None:
         """Handle a ConsumeRecordsRequest, until its end, a refusal, or the client leaves."""
@@ -85,16 +89,53 @@ class EventStreams:
         await call.begin()
         await call.exchange.write(first)
         heartbeat_s = min(max(request.max_wait_ms / 1000 or _HEARTBEAT_S, _HEARTBEAT_S_MIN), _HEARTBEAT_S)
-        while not (request.until_end and read.is_caught_up):
-            if await read.wait_for_records(heartbeat_s):
-                await read.quota.wait()
-                await read.wait_for_turn()
-                read.check_running()
-                await call.exchange.write(await self._page(read, request.max_records, call))
-            else:
-                read.check_idle()
-                await call.exchange.write(_event(b"position", self._id(read)))
+        # Streams with the same rules get the same events from the same position.
+        rules = call.encoding, heartbeat_s, request.max_records, read.consistency.require_current
+        may_share = call.exchange.is_chunked and not (request.until_end or read.holds_jobs)
+        audience, is_small = Audience(), True
+        try:
+            while not (request.until_end and read.is_caught_up):
+                place = None
+                is_ready = call.exchange.is_drained and not (read.unbegun or read.quota.is_exceeded)
+                if may_share and is_small and is_ready:
+                    place = rules, read.topic.topic_id, read.partition, read.key, *read.offsets.values()
+                else:
+                    audience.release()
+                if (other := self._waiting.get(place)) is not None:
+                    is_small = await audience.join(other, read, call.exchange)
+                    continue
+                is_small = True
+                if await self._wait(read, heartbeat_s, audience, place):
+                    events = await self._page(read, request.max_records, call)
+                else:
+                    read.check_idle()
+                    events = Events(_event(b"position", self._id(read)))
+                await audience.send(events, read.offsets)
+                await _write(events.text, call.exchange, audience)
+        finally:
+            audience.release()
         await call.exchange.write(_event(b"end", self._id(read)))
+
+    async def _wait(self, read: TopicRead, wait_s: float, audience: Audience, place: Hashable) -> bool:
+        """Return whether there may be records. Until then, other streams at its `place` can join this one.
+
+        They cannot later, because they would get records that may have been deleted before they asked.
+        """
+        if place is not None:
+            self._waiting[place] = audience
+        try:
+            if not await read.wait_for_records(wait_s):
+                return False
+            if read.quota.is_exceeded:  # another call of its client may have used it up
+                self._waiting.pop(place, None)
+                place = None
+                audience.release()
+            await read.quota.wait()
+            await read.wait_for_turn()
+        finally:
+            self._waiting.pop(place, None)
+        read.check_running()
+        return True
 
     async def _open(self, request: ConsumeRecordsRequest, call: EventCall) -> TopicRead:
         check_streamable(request)
@@ -115,7 +156,7 @@ class EventStreams:
             )
         return Cursor.of(self._raft_group.machine.birth_id, read)
 
-    async def _page(self, read: TopicRead, max_records: int, call: EventCall) -> bytearray:
+    async def _page(self, read: TopicRead, max_records: int, call: EventCall) -> Events:
         """Return the events for the read's next records."""
         unsent = sum(read.end_of(number) - read.offsets[number] for number in read.unread())
         sent, unbegun = dict(read.offsets), frozenset(read.unbegun)
@@ -144,7 +185,17 @@ class EventStreams:
         # It has passed offsets without a record, or needs a heartbeat while a key index is being built.
         if sent != read.offsets or not out:
             out += _event(b"position", last)
-        return out
+        return Events(out, len(response.records), len(raw))
+
+
+async def _write(text: bytes | bytearray, exchange: Exchange, audience: Audience) -> None:
+    """Send a stream's own events. If its client is slow, its listeners must not wait for that."""
+    if audience and exchange.is_drained:
+        text = text[exchange.write_now(body_chunks(text)) :]
+        exchange.release()
+    if text:
+        audience.release()
+        await exchange.write(text)
 
 
 def _event(name: bytes, cursor: Cursor) -> bytes:

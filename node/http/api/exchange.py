@@ -16,12 +16,14 @@ from quorumlog.node.http.server import CONNECTION, REQUEST_S, HttpConnection
 from quorumlog.node.requests.call import CallerGone
 from quorumlog.node.requests.request_budget import SMALL_BYTES, Awaiting, Charge, RequestBudget
 from quorumlog.node.requests.response_budget import ResponseBudget, ResponseSlot
+from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.protocol import MIB
 from quorumlog.proto.reason import Reason
 
 BODY_BYTES_MAX: Final = 4 * MIB  # as text it can take four times as much, and so can a string in it
 CLOSE: Final = b"connection", b"close"
 _CHUNK_BYTES: Final = 64 * 1024  # of a response, so that the transport never copies a large one
+_UNCOUNTED_BYTES: Final = 16 * 1024  # a stream may hold this much beside the response budget
 
 
 class Exchange:
@@ -34,6 +36,7 @@ class Exchange:
         self.peer = self.connection.peer
         self.method: str = scope["method"]
         self.path: str = scope["path"]
+        self.is_chunked: bool = scope["http_version"] != "1.0"  # its response, if that has no length
         self.query: bytes = scope["query_string"]
         self.response_headers: list[tuple[bytes, bytes]] = []
         self.has_begun = False  # the status code is sent
@@ -164,15 +167,36 @@ class Exchange:
         headers = [*headers, *self.response_headers]
         await self._send({"type": "http.response.start", "status": code, "headers": headers})
 
-    async def write(self, data: bytes | bytearray, *, is_last: bool = False) -> None:
+    async def write(self, data: Buffer, *, is_last: bool = False) -> None:
         """Send a part of the body. It counts against the response budget until the client takes it."""
         self._hold(len(data))
         for start in range(0, len(data) or 1, _CHUNK_BYTES):
             end = start + _CHUNK_BYTES
             has_more = end < len(data) or not is_last
-            await self._send({"type": "http.response.body", "body": data[start:end], "more_body": has_more})
+            await self._send(
+                {"type": "http.response.body", "body": bytes(data[start:end]), "more_body": has_more}
+            )
         await self.connection.flow.drain()
         self.release()
+
+    @property
+    def is_drained(self) -> bool:
+        """Whether the socket has taken all that was written, and may get more."""
+        transport = self.connection.transport
+        return not (transport.get_write_buffer_size() or transport.is_closing())
+
+    def write_now(self, chunks: Sequence[tuple[int, bytes]]) -> int:
+        """Send the result of `body_chunks` until the socket is full. Return how much of the body is sent.
+
+        The exchange must be drained, and its response chunked. At most one chunk stays in memory.
+        """
+        sent = 0
+        for size, chunk in chunks:
+            if sent and not self.is_drained:
+                break
+            self.connection.transport.write(chunk)
+            sent += size
+        return sent
 
     async def send_json(self, code: int, body: bytes | bytearray) -> None:
         if self.connection.flow.write_paused:  # the head waits for an earlier response
@@ -186,6 +210,12 @@ class Exchange:
         self.release()
         self._slot = self.responses.hold(size)
         self._slot.sent_to(lambda: self.peer)
+
+
+def body_chunks(data: bytes | bytearray) -> list[tuple[int, bytes]]:
+    """Return the pieces of a body in HTTP's chunked encoding, each with its size in the body."""
+    pieces = [data[start : start + _UNCOUNTED_BYTES] for start in range(0, len(data), _UNCOUNTED_BYTES)]
+    return [(len(each), b"%x\r\n%b\r\n" % (len(each), each)) for each in pieces]
 
 
 def _check_size(size: int) -> None:

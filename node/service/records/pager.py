@@ -51,7 +51,6 @@ class Pager:
         self._reader = raft_group.reader
         self._encoder = raft_group.encoder
         self._excerpts = raft_group.excerpts
-        self._traffic = raft_group.reader.traffic
         self._unpacker = Unpacker(raft_group.conversions.reads)
         # The last small page, which all readers at a topic's end request. The next entry outdates it.
         self._shared_key: object = None
@@ -144,11 +143,7 @@ class Pager:
             )
             await read.call.reserve(0)  # the next page may wait for records
             return None
-        if count:
-            read.quota.owe(len(message))
-            traffic = self._traffic.of(read.topic.topic_id)
-            traffic.bytes_out += len(message)
-            traffic.records_out += count
+        read.count_sent(count, len(message))
         return message
 
     async def _narrowed(self, read: TopicRead, chosen: list[Selection], count: int) -> list[Selection]:

@@ -76,8 +76,10 @@ class Raw:
 class Stream(Raw):
     """An event stream, after its first event. HTTP/1.0 spares it the chunks."""
 
+    VERSION = "1.0"
+
     def __init__(self, node, last_id="", tls=None, **query):
-        line = f"GET {RECORDS}?{urlencode(query)} HTTP/1.0"
+        line = f"GET {RECORDS}?{urlencode(query)} HTTP/{self.VERSION}"
         super().__init__(node, line, EVENTS | {"Last-Event-ID": last_id}, tls)
 
     async def __aenter__(self):
@@ -97,3 +99,27 @@ class Stream(Raw):
         assert fields.get("event", "message") == name, fields
         self.last_id = fields.get("id", self.last_id)
         return json.loads(fields["data"])
+
+
+class ChunkedStream(Stream):
+    """An event stream as browsers open it. Only such streams share their pages."""
+
+    VERSION = "1.1"
+    _body = b""
+
+    async def status(self):
+        return int((await super().until(b"\r\n\r\n")).split()[1])
+
+    async def until(self, end):
+        while end not in self._body:
+            size = int(await super().until(b"\r\n"), 16)
+            chunk = await asyncio.wait_for(self.reader.readexactly(size + 2), TIMEOUT_S)
+            assert (size > 0, chunk[-2:]) == (True, b"\r\n")
+            self._body += chunk[:-2]
+        text, _, self._body = self._body.partition(end)
+        return text + end
+
+
+def listeners(node):
+    """Return how many streams get the pages of another one that is waiting."""
+    return sum(map(len, node.http._api._events._waiting.values()))

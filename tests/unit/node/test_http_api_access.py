@@ -10,7 +10,19 @@ from quorumlog.node.http.sites import Sites
 from tests.support.certificates import TestAuthority
 from tests.support.local_node import config_for
 from tests.support.node.access import tls_settings
-from tests.support.node.http_api import ENABLED, EVENTS, RECORDS, Stream, post, read, refusal, values
+from tests.support.node.http_api import (
+    ENABLED,
+    EVENTS,
+    RECORDS,
+    ChunkedStream,
+    Stream,
+    listeners,
+    post,
+    read,
+    refusal,
+    values,
+)
+from tests.support.waiting import until
 from tests.support.web import context_of, get
 
 ALLOW_ORIGIN = "access-control-allow-origin"
@@ -99,3 +111,17 @@ async def test_grants_apply_through_a_follower_and_to_an_open_stream(start_node,
             assert (await stream.next())["value"] == "b"
             await client.revoke(grant_id)
             assert (await stream.next("refused"))["reason"] == "PERMISSION_DENIED"
+
+        await client.grant("writer", ["consume"], topics=["orders"])
+        grant_id = await client.grant("reader", ["consume"], topics=["orders"])
+        async with (
+            ChunkedStream(node, tls=writer, from_end="true") as first,
+            ChunkedStream(node, tls=reader, from_end="true") as second,
+        ):
+            await until(lambda: listeners(node))
+            await post(node, values("c"), tls=writer)
+            assert [(await each.next())["value"] for each in (first, second)] == ["c", "c"]
+            await client.revoke(grant_id)
+            await post(node, values("d"), tls=writer)
+            assert (await first.next())["value"] == "d"
+            assert (await second.next("refused"))["reason"] == "PERMISSION_DENIED"
