@@ -2209,8 +2209,8 @@ class Client(Surface):
         default).
         `max_record_bytes`: the maximum size of a record's key, value and headers together. It cannot exceed
         the nodes' `limits.record_bytes`.
-        `key_guards`: track conflicts per key, so that writes to other keys neither delay a table's
-        conditional writes nor fail a transaction's expect_unchanged(). The leader then decodes each batch.
+        `key_guards`: track conflicts per key, so that writes to other keys do not fail a transaction's
+        expect_unchanged(). The leader then decodes each batch. Tables and `if_unchanged` do not need it.
         `local_retention`, `local_retention_bytes`: turn tiered storage on. Records that are older, or before
         that many bytes per partition, move to the cluster's `tiering.bucket` and stay readable.
         `config`: options as a mapping. Kafka's names, such as `retention.ms`, have Kafka's meaning; a config

@@ -67,7 +67,9 @@ class Topic:
     delete_retention_ms: int = 0  #: How long a tombstone is retained once it is its key's only record.
     archived: Archived | None = None
     max_record_bytes: int = 0  #: The limit for key, value and headers together; 0 uses the nodes' limit.
-    key_guards: bool = False  #: Whether conditional writes detect conflicts per key instead of per partition.
+    key_guards: bool = (
+        False  #: Whether expect_unchanged() detects conflicts per key instead of per partition.
+    )
     local_retention_ms: int = 0  #: Older records move to the object store.
     local_retention_bytes: int = 0  #: Records before this many bytes move to the object store.
     tiered: Tiered | None = None  #: None unless the topic is tiered, or still has remote records.
