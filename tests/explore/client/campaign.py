@@ -19,6 +19,7 @@ NAMES = (
     "group",
     "processor",
     "jobs",
+    "keys",
     "table",
     "blocking_table",
 )

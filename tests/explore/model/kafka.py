@@ -1,6 +1,7 @@
 """Writes and reads Kafka batches in an embedded log, which has no listener, as the listener would."""
 
 import asyncio
+import gzip
 from types import SimpleNamespace
 
 from kafka.record import MemoryRecords
@@ -16,6 +17,7 @@ from quorumlog.proto.kafka.validation import checked
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 
 _NO_TIMEOUT_MS = 2**31 - 1
+_GZIP = 1
 
 
 def raft_group_of(log):
@@ -29,8 +31,8 @@ async def propose(log, *bodies, **operation):
     return committed.index, *results_of(committed.result)
 
 
-async def send_as_kafka(log, topic, outgoing, now_ms, transactional_id=""):
-    """Return offset and Raft index of each record. Nothing is compressed: the model searches the disk."""
+async def send_as_kafka(log, topic, outgoing, now_ms, transactional_id="", *, is_gzipped=False):
+    """Return offset and Raft index of each record."""
     machine, stored = raft_group_of(log).machine, {}
     topic_id = machine.topics.named(topic).topic_id
     for partition in sorted({each.partition for each in outgoing}):
@@ -45,6 +47,10 @@ async def send_as_kafka(log, topic, outgoing, now_ms, transactional_id=""):
             ids = producer.producer_id, producer.epoch, stream.next_sequence if stream else 0
             head = records.HEAD.pack(records.TRANSACTIONAL, *records.head_of(body)[1:4], *ids, len(given))
             body = head + body[len(head) :]
+        if is_gzipped:
+            head = records.head_of(body)
+            packed = gzip.compress(body[records.HEAD.size :], mtime=0)
+            body = records.HEAD.pack(*head._replace(attributes=head.attributes | _GZIP)) + packed
         header, body = checked(memoryview(records.prefix(0, len(body), crc32c(body)) + body), BATCH_BYTES_MAX)
         place = {"topic_id": topic_id, "partition": partition, "transactional_id": transactional_id}
         index, appended = await propose(log, body, append={"batch": header, **place})
