@@ -75,12 +75,12 @@ class Run:
                 yield ours
 
     @asynccontextmanager
-    async def sides(self, *wanted: str, count: int = 3) -> AsyncIterator[Sides]:
+    async def sides(self, *wanted: str, count: int = 3, settings: Settings = USUAL) -> AsyncIterator[Sides]:
         """Start our cluster and the available peers, each with `count` nodes."""
         peers: list[Side] = []
         absent: list[str] = []
         async with AsyncExitStack() as stack:
-            ours = await stack.enter_async_context(self.ours(count))
+            ours = await stack.enter_async_context(self.ours(count, settings))
             for name in wanted:
                 if name not in self.peers:
                     absent.append(f"{name} left out")
