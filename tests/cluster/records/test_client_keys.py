@@ -1,6 +1,7 @@
 """The client's calls for keys on a cluster: over both wires, in both flavours, and through failovers."""
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, suppress
 
 import pytest
@@ -60,12 +61,21 @@ async def test_racing_appends_and_their_consumers_survive_a_failover(nodes, conn
 
 
 @over_both_wires
-async def test_tables_lose_no_update_in_a_failover(nodes, fast_wire):
+async def test_tables_and_transactions_lose_no_update_in_a_failover(nodes, fast_wire):
     topic = nodes.topic(partitions=3)
 
     async def count(table):
         for _ in range(15):
             await table.update(KEY, lambda value: (value or b"") + b"+")
+
+    async def count_in_transactions(client):
+        left = 15
+        while left:
+            last = await client.read_last(topic, KEY)
+            with suppress(GuardFailed):
+                async with client.transaction() as transaction:
+                    transaction.send(topic, (last.value if last else b"") + b"+", KEY, if_unchanged=last)
+                left -= 1
 
     async with (
         AsyncClient(nodes.servers, fast_wire=fast_wire) as client,
@@ -73,11 +83,43 @@ async def test_tables_lose_no_update_in_a_failover(nodes, fast_wire):
         client.table(topic) as second,
     ):
         changes = first.changes()
-        writers = asyncio.gather(count(first), count(second))
+        writers = asyncio.gather(count(first), count(second), count_in_transactions(client))
         await anext(changes)
         nodes.kill(nodes.wait_leader())
         await writers
-        assert await first.get(KEY, consistency="session") == b"+" * 30
+        assert await first.get(KEY, consistency="session") == b"+" * 45
+
+
+@over_both_wires
+def test_blocking_tables_and_transactions_lose_no_update_in_a_failover(nodes, fast_wire):
+    topic = nodes.topic(partitions=3)
+
+    def count(table):
+        for _ in range(20):
+            table.update(KEY, lambda value: (value or b"") + b"+")
+
+    def count_in_transactions(client):
+        left = 20
+        while left:
+            last = client.read_last(topic, KEY)
+            with suppress(GuardFailed):
+                with client.transaction() as transaction:
+                    transaction.expect_newest(topic, KEY, last)
+                    transaction.send(topic, (last.value if last else b"") + b"+", KEY)
+                left -= 1
+
+    with (
+        Client(nodes.servers, fast_wire=fast_wire) as client,
+        client.table(topic) as table,
+        ThreadPoolExecutor(2) as threads,
+    ):
+        changes = table.changes()
+        writers = threads.submit(count, table), threads.submit(count_in_transactions, client)
+        next(changes)
+        nodes.kill(nodes.wait_leader())
+        for each in writers:
+            each.result()
+        assert table.get(KEY, consistency="session") == b"+" * 40
 
 
 async def test_a_retry_of_a_stored_append_returns_its_first_result(nodes, monkeypatch):
