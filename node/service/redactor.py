@@ -76,6 +76,10 @@ class Redactor:
             redacted.setdefault(each.partition, set()).update(offsets)
         await self._announce(topic)
         await self._jobs.cancel_redacted(topic, redacted)
+        await self._erase_letters(topic, redacted, since_ms)
+
+    async def _erase_letters(self, topic: Topic, redacted: Mapping[int, set[int]], since_ms: int) -> None:
+        """Redact the dead letters of these offsets, whose records were appended from `since_ms` on."""
         searches = [(topic, redacted)]
         for source, wanted in searches:  # a dead letter can be a job that has dead letters of its own
             found: dict[int, dict[int, set[int]]] = {}
@@ -91,26 +95,38 @@ class Redactor:
         # A deposed leader would miss the newest records, and might have no entry to propose.
         await Leadership(self._raft_group.consensus).confirm(self._deadline.left_s / 2)
         self.raft_index = self._machine.applied_index
-        count = await self._erase(topic, key, lambda _record: True)
+        since_ms = self._machine.time_ms
+
+        def note_time(record: Record) -> bool:
+            nonlocal since_ms
+            since_ms = min(since_ms, record.append_time_ms)
+            return True
+
+        erased = await self._erase(topic, key, note_time)
         for _ in range(_COPY_SEARCHES_MAX):  # a queue may have copied a copy while it was being searched for
             if not await self._erase_copies(topic, key):
                 break
-        return count
+        if erased:  # the letter of an oversized record has no key, but its error text can quote the record
+            await self._erase_letters(topic, erased, since_ms)
+        return sum(map(len, erased.values()))
 
     async def _erase_copies(self, topic: Topic, key: bytes) -> int:
+        """Return the number of partitions that had copies."""
         count = 0
         for other in topics_with_copies(self._machine):
             if other.topic_id == topic.topic_id:
                 continue
             try:
-                count += await self._erase(other, key, partial(is_copy_from, topic.name))
+                count += len(await self._erase(other, key, partial(is_copy_from, topic.name)))
             except Refusal:
                 if self._machine.topics.with_id(other.topic_id) is not None:  # else its deletion erases them
                     raise
         return count
 
-    async def _erase(self, topic: Topic, key: bytes, is_wanted: Callable[[Record], bool]) -> int:
-        """Redact the wanted records of a key in one topic, cancel their jobs, and return their number."""
+    async def _erase(
+        self, topic: Topic, key: bytes, is_wanted: Callable[[Record], bool]
+    ) -> Mapping[int, set[int]]:
+        """Redact the wanted records of a key in one topic, cancel their jobs, and return their offsets."""
         erased = defaultdict[int, set[int]](set)
         try:
             is_complete = False
@@ -123,7 +139,7 @@ class Redactor:
             raise
         await self._announce(topic)
         await self._jobs.cancel_redacted(topic, erased)
-        return sum(map(len, erased.values()))
+        return erased
 
     async def _redact_found(
         self,

@@ -227,3 +227,18 @@ async def test_the_copies_in_the_lanes_of_level_7_are_erased(tmp_path, waited_s)
             for name in ("mails", "other"):
                 await terminate(log, name, "dead")
             assert await values(log, "dead") == [b"other key", b"other topic"]
+
+
+@in_virtual_time
+async def test_the_keyless_letter_of_an_oversized_record_is_erased(tmp_path):
+    async def fail(record, _results):
+        raise ValueError(record.value[:20])
+
+    async with open_log(tmp_path) as log:
+        for name in ("mails", "dead"):
+            await log.create_topic(name)
+        await log.append("mails", SECRET.ljust((1 << 20) - 40), key=b"ada")
+        await log.process("mails", group="g", handler=fail, attempts=1, dead_letters="dead", idle_ms=3_000)
+        assert await values(log, "dead") == [None]
+        assert await log.redact_key("mails", b"ada") == 1
+        assert await values(log, "dead") == []
