@@ -16,7 +16,10 @@ _SEARCHES_MAX: Final = 256
 
 
 class Pending:
-    """Arrays take 12 bytes for an entry, where a dict would take 150 and be slower to fill."""
+    """Arrays take 12 bytes for an entry, where a dict would take 150 and be slower to fill.
+
+    Two scans can add the same span. No result has a position twice, because callers count up to a limit.
+    """
 
     def __init__(self, origin: Origin) -> None:
         self.spans = Spans()
@@ -56,7 +59,7 @@ class Pending:
                 if not at % _HASH_BYTES:
                     found.append(self._positions[at // _HASH_BYTES])
             if len(found) > count:
-                found.sort()
+                found = sorted(set(found))
             if len(self._searches) >= _SEARCHES_MAX:
                 self._searches.clear()
             self._searches[hashed] = len(self._hashes), found
@@ -74,4 +77,4 @@ class Pending:
             entries += [hashed << ORDINAL_BITS | position + shift for hashed, position in pairs]
             first = end
         entries.sort()
-        return entries
+        return entries if self.size == self.spans.size else list(dict.fromkeys(entries))

@@ -290,7 +290,9 @@ class Run:
         self._remember_files()
         erased = await self.log.redact_key(ledger.name, key)
         if not any(each.traits & {"aborted", "compacted"} for each in own):
-            assert erased == len(ledger.of_key(key)) or (await self._is_compacted(ledger) and erased)
+            present = ledger.of_key(key)
+            is_compacted = await self._is_compacted(ledger)
+            assert erased == len(present) or (is_compacted and erased), f"it has erased {erased} of {present}"
         for each in own:
             each.traits.add("redacted")
 

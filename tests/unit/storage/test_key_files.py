@@ -117,3 +117,10 @@ def test_no_changed_or_missing_byte_goes_unnoticed(directory):
             file = KeyFile(directory, path.name)
             for hashed in HASHES:
                 file.between(hashed, range(700), 700)
+
+
+def test_a_span_that_two_scans_have_added_has_each_position_once(directory):
+    spans = range(1_500), range(1_000, 2_500)
+    pending = pending_of(spans)
+    for part in pending, written(directory, 1, [pending.sorted_entries()], pending.spans):
+        check(part, range(2_500), random.Random(1))
