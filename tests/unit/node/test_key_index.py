@@ -14,6 +14,7 @@ from quorumlog.node.keys import file_store, hashing, indexes, scanning, topic_in
 from quorumlog.node.reading.selection import Isolation
 from quorumlog.node.service.key_search import records_of_key
 from quorumlog.storage.keys.key_file import KeyFile
+from tests.explore.model.kafka import add_partitions, end_transaction, send_as_kafka
 from tests.support.waiting import until
 
 KEYS = 50
@@ -202,3 +203,19 @@ async def test_a_condition_sees_plain_writes_that_are_still_in_flight(tmp_path):
     guarded = [each for each in records if each.value.startswith(b"after")]
     assert [each.value for each in guarded] == [b"after %d" % (each.offset - 1) for each in guarded]
     assert len(guarded) == 45
+
+
+async def test_a_follower_sleeps_behind_an_open_transaction_while_the_index_is_not_cached(tmp_path):
+    async with opened(tmp_path) as log:
+        await log.create_topic("t")
+        await add_partitions(log, "x", "t", [0])
+        await send_as_kafka(log, "t", [ProducerRecord(b"held", b"k", partition=0)], 1000, "x")
+        with patch.object(topic_index.TopicIndex, "find_covered", return_value=None) as look:
+            async with log.consumer("t", key=b"k") as consumer:
+                reading = asyncio.create_task(consumer.getone())
+                await until(lambda: look.called)
+                for _ in range(20):
+                    await log.describe_topic("t")
+                assert look.call_count == 1
+                await end_transaction(log, "x", "commit")
+                assert (await reading).value == b"held"
