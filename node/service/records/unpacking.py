@@ -64,7 +64,7 @@ class Unpacker:
                     left_out = await self._add_batch(page, row, await self._parse(row, body, permit), permit)
                 except ValueError as error:  # BadBatch, or a timestamp beyond 64 bits
                     if not count:
-                        raise _undecodable(row, error) from error
+                        raise _undecodable(page.partition, row, error) from error
                     del records[count:]
                     return row.base_offset
                 if left_out is not None:
@@ -181,9 +181,8 @@ def _headers_at(batch: ParsedBatch, positions: Sequence[int]) -> dict[int, batch
     return {each.position: each for each in found}
 
 
-def _undecodable(row: BatchRow, error: ValueError) -> Refusal:
+def _undecodable(partition: int, row: BatchRow, error: ValueError) -> Refusal:
     problem = f"the batch at offsets {row.base_offset} to {row.next_offset - 1} cannot be decoded ({error})"
     advice = f"to skip it, continue at offset {row.next_offset}"
-    return Refusal(
-        Reason.DATA_DAMAGED, f"{problem}; {advice}", base_offset=row.base_offset, next_offset=row.next_offset
-    )
+    place = {"partition": partition, "base_offset": row.base_offset, "next_offset": row.next_offset}
+    return Refusal(Reason.DATA_DAMAGED, f"{problem}; {advice}", **place)

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, Generic, NamedTuple, Protocol, TypeAlias
+from typing import Any, Final, Generic, NamedTuple, Protocol, TypeAlias
 
 from quorumlog.client.base.records import Record, V
 from quorumlog.client.consumer.history import Mark, marks_of
+
+STEP_RECORDS: Final = 1_000  # in one turn of the event loop; SQLite takes up to 20 ms for them
 
 
 class TableEntry(NamedTuple, Generic[V]):
@@ -57,6 +59,12 @@ class Store(Protocol):
         values that arrive later from another partition.
 
         The update includes all records that were staged before.
+        """
+
+    def load(self, records: Sequence[Record], *, is_last: bool) -> Iterator[None]:
+        """Like `apply`, in short steps, for a table that nobody reads until the last records are loaded.
+
+        Before that, the store may keep records to itself. `open` and closing then discard them.
         """
 
     def stage(self, records: Sequence[Record]) -> None:
@@ -114,6 +122,11 @@ class MemoryStore:
         self._write(records)
         self._positions |= marks_of(records)
         self._replaced.clear()
+
+    def load(self, records: Sequence[Record], *, is_last: bool) -> Iterator[None]:
+        for first in range(0, len(records), STEP_RECORDS):
+            self.apply(records[first : first + STEP_RECORDS])
+            yield
 
     def stage(self, records: Sequence[Record]) -> None:
         self._visible_count = len(self)

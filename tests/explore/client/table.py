@@ -345,7 +345,10 @@ def play(random, reached):
 THRESHOLDS = {
     "client.table.cuts.HELD_BYTES_MAX": (0, 1_000, 10_000),
     "client.table.file_store._PAGE": (1, 5),
-    "client.table.follower._TURN_RECORDS": (1, 4),
+    "client.table.follower.STEP_RECORDS": (1, 4),
+    "client.table.store.STEP_RECORDS": (1, 4),
+    "client.table.file_store.STEP_RECORDS": (1, 4),
+    "client.table.file_store._GATHERED_BYTES_MAX": (1, 1_000, 64 << 20),
     "client.table.follower._LOOK_S": (0.01, 0.5),
     "client.consumer.buffer._TAIL_RECORDS_MAX": (1, 10),
     "client.consumer.core._LONG_TURN_RECORDS": (2, 10),
@@ -355,6 +358,8 @@ PATHS = {
     "a broken stream": None,
     "put() beside an open transaction": None,
     "reaching the stable offsets of open transactions": None,
+    "a load in several parts": Path(FileStore, "load", lambda own, *_, **__: own._database.in_transaction),
+    "purging during a load": Path(FileStore, "purge", lambda own, _: own._gathered.rows),
     "staging in memory": Path(MemoryStore, "stage"),
     "staging in a file": Path(FileStore, "stage"),
     "closing a file with staged records": Path(

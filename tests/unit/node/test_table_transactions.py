@@ -69,9 +69,9 @@ def ledger(monkeypatch):
     """It also looks after each change of a store, because another thread may read at any moment."""
     ledger, apply = Ledger(), TableFollower._apply
 
-    def watched(follower, records, *, is_whole):
-        apply(follower, records, is_whole=is_whole)
-        ledger.early_steps += follower._loaded and not is_whole
+    def watched(follower, records, write):
+        apply(follower, records, write)
+        ledger.early_steps += follower._loaded and write == follower._store.stage
         if follower._loaded:
             ledger.note((key, entry.value) for key, entry in follower._store.items())
 
@@ -133,7 +133,7 @@ async def test_lookups_see_the_last_cut_while_a_table_that_lags_too_far_stages_r
 async def test_a_large_transaction_reaches_the_store_over_several_turns_of_the_event_loop(
     client, ledger, tmp_path, monkeypatch
 ):
-    monkeypatch.setattr(follower, "_TURN_RECORDS", 10)
+    monkeypatch.setattr(follower, "STEP_RECORDS", 10)
     written, write = Counter(), FileStore._write
 
     def counted(store, records):
