@@ -209,7 +209,7 @@ async def test_a_follower_sleeps_behind_an_open_transaction_while_the_index_is_n
     async with opened(tmp_path) as log:
         await log.create_topic("t")
         await add_partitions(log, "x", "t", [0])
-        await send_as_kafka(log, "t", [ProducerRecord(b"held", b"k", partition=0)], 1000, "x")
+        await send_as_kafka(log, "t", [ProducerRecord(b"held", b"k", (), 0)], 1000, "x")
         with patch.object(topic_index.TopicIndex, "find_covered", return_value=None) as look:
             async with log.consumer("t", key=b"k") as consumer:
                 reading = asyncio.create_task(consumer.getone())
