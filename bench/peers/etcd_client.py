@@ -6,18 +6,22 @@ etcd's Python clients are no longer maintained; its API is stable, and these mes
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from functools import cache
 from types import TracebackType
 from typing import Any
 
 import grpc.aio
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from google.protobuf.message_factory import GetMessages
 
 from quorumlog.proto.encode import varint
 
 _OPTIONS = (
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.enable_http_proxy", 0),
+    ("grpc.max_receive_message_length", -1),
     # As in our client: by default, gRPC's pauses between connection attempts are longer than a failover.
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.min_reconnect_backoff_ms", 100),
@@ -40,6 +44,8 @@ class EtcdClient:
     def __init__(self, address: str) -> None:
         self._channel = grpc.aio.insecure_channel(address, options=_OPTIONS)
         self._put: Any = self._channel.unary_unary("/etcdserverpb.KV/Put")
+        self._txn: Any = self._channel.unary_unary("/etcdserverpb.KV/Txn")
+        self._range: Any = self._channel.unary_unary("/etcdserverpb.KV/Range")
         self._status: Any = self._channel.unary_unary("/etcdserverpb.Maintenance/Status")
         self._move_leader: Any = self._channel.unary_unary("/etcdserverpb.Maintenance/MoveLeader")
 
@@ -55,6 +61,19 @@ class EtcdClient:
         """Write a key, and wait for a majority. Raises grpc.aio.AioRpcError."""
         await self._put(bytes_field(1, key) + bytes_field(2, value), timeout=timeout_s)
 
+    async def put_all(self, pairs: Iterable[tuple[bytes, bytes]]) -> None:
+        """Write up to 128 keys in one transaction."""
+        puts = [bytes_field(2, bytes_field(1, key) + bytes_field(2, value)) for key, value in pairs]
+        await self._txn(b"".join([bytes_field(2, each) for each in puts]))
+
+    async def load(self, prefix: bytes) -> dict[bytes, bytes]:
+        """Return all keys with a prefix, and their values, from one call."""
+        end = prefix[:-1] + bytes([prefix[-1] + 1])
+        response = _range_response().FromString(
+            await self._range(bytes_field(1, prefix) + bytes_field(2, end))
+        )
+        return {each.key: each.value for each in response.pairs}
+
     async def status(self, timeout_s: float = 1.0) -> Status:
         """Return the status. Raises grpc.aio.AioRpcError."""
         answer = dict(fields(await self._status(b"", timeout=timeout_s)))
@@ -64,6 +83,17 @@ class EtcdClient:
     async def move_leader(self, target: int, timeout_s: float = 10.0) -> None:
         """Move leadership; only the leader accepts this. Raises grpc.aio.AioRpcError."""
         await self._move_leader(varint(1 << 3) + varint(target), timeout=timeout_s)
+
+
+@cache
+def _range_response() -> Any:
+    """Return a class for etcd's RangeResponse, because `fields` would be slower than any real client."""
+    file = FileDescriptorProto(name="range.proto")
+    pair, response = file.message_type.add(name="Pair"), file.message_type.add(name="Range")
+    pair.field.add(name="key", number=1, type="TYPE_BYTES")
+    pair.field.add(name="value", number=5, type="TYPE_BYTES")
+    response.field.add(name="pairs", number=2, type="TYPE_MESSAGE", type_name=".Pair", label="LABEL_REPEATED")
+    return GetMessages([file])["Range"]
 
 
 def blocking_get(channel: grpc.Channel) -> Callable[[bytes], bytes]:
