@@ -214,7 +214,9 @@ class Exchange:
 
 def body_chunks(data: bytes | bytearray) -> list[tuple[int, bytes]]:
     """Return the pieces of a body in HTTP's chunked encoding, each with its size in the body."""
-    pieces = [data[start : start + _UNCOUNTED_BYTES] for start in range(0, len(data), _UNCOUNTED_BYTES)]
+    pieces = [
+        bytes(data[start : start + _UNCOUNTED_BYTES]) for start in range(0, len(data), _UNCOUNTED_BYTES)
+    ]
     return [(len(each), b"%x\r\n%b\r\n" % (len(each), each)) for each in pieces]
 
 
