@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from itertools import accumulate
 
 from quorumlog.client.base import arguments
 from quorumlog.client.base.arguments import Timestamp
+from quorumlog.client.base.errors import RecordTooLarge
 from quorumlog.client.base.off_loop import off_loop
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.connection.layout import PartitionCount
-from quorumlog.client.producer.batch import Batch, Columns, split_values
+from quorumlog.client.producer.batch import RECORD_OVERHEAD_BYTES, Batch, Columns, split_values
 from quorumlog.client.producer.buffer_waiters import BufferWaiters
 from quorumlog.client.producer.core import ProducerCore
 from quorumlog.client.producer.deliveries import BatchDelivery, Delivery
@@ -19,6 +23,8 @@ from quorumlog.client.producer.intake import Intake
 from quorumlog.client.producer.outgoing import CheckedRecord
 from quorumlog.client.producer.partitioner import PartitionChoice
 from quorumlog.client.producer.sender import Sender
+from quorumlog.proto.partitioning import positive_hashes
+from quorumlog.proto.protocol import TRACE_BYTES_MAX
 
 
 class BulkIntake:
@@ -102,6 +108,38 @@ class BulkIntake:
             return record
         return value, key, headers, self._partitions.predict(topic, key, partition, count), timestamp_ms
 
+    async def submit_columns(
+        self,
+        topic: str,
+        values: Sequence[bytes | None],
+        keys: Sequence[bytes | None],
+        partition: int | None,
+        timestamp_ms: int | None,
+    ) -> list[BatchDelivery]:
+        """Buffer all records or none, as a frame's chunk is.
+
+        The CLI calls it, so it knows no serializer or custom partitioner. Raises RecordTooLarge.
+        """
+        count = await self._partitions.count(topic, self._intake.deadline(time.monotonic()))
+        sizes = [len(value or b"") + len(key or b"") for value, key in zip(values, keys, strict=True)]
+        if (largest := max(sizes)) > self._options.max_record_size:
+            raise RecordTooLarge(f"expected at most {self._options.max_record_size} bytes, got {largest}")
+        self._connection.topics.check_record(topic, largest)
+        chosen = self._partitions.choose(topic, None, partition, count)
+        by_partition: dict[int, Sequence[int]] = {chosen: range(len(values))}
+        if partition is None and count > 1:
+            by_partition = _rows_by_partition(keys, count, chosen)
+        stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else timestamp_ms
+        extra = RECORD_OVERHEAD_BYTES + (0 if self._connection.tracing is None else TRACE_BYTES_MAX)
+        pieces = []
+        for number, all_rows in by_partition.items():
+            for rows, size in _batches(all_rows, sizes, extra, self._records.batch_bytes):
+                own_keys = [keys[row] for row in rows]
+                columns = Columns([values[row] for row in rows], own_keys, [stamp] * len(rows), size)
+                pieces.append((number, columns))
+        batches = await self._add_columns(topic, count, pieces, is_pinned=partition is not None)
+        return [BatchDelivery(batch) for batch in batches]
+
     def frame_write(self, topic: str, accepted: list[Delivery] | None) -> FrameWrite:
         """Begin a call of send_frame()."""
         topic = arguments.topic_name(topic)
@@ -109,18 +147,39 @@ class BulkIntake:
         return FrameWrite(topic, accepted, self._connection, self._core, self._partitions, self._add_columns)
 
     async def _add_columns(
-        self, topic: str, count: PartitionCount, pieces: list[tuple[int, Columns]]
+        self, topic: str, count: PartitionCount, pieces: list[tuple[int, Columns]], *, is_pinned: bool = False
     ) -> list[Batch]:
         """Wait for buffer space, then buffer batches together. Their partitions were chosen for `count`."""
         began_s = time.monotonic()
-        batches = []
+        batches, slots = [], count.pinned if is_pinned else count.chosen
         try:
             await self._intake.enter(topic, began_s, count)
             for partition, columns in pieces:
-                batch = self._records.add_columns(topic, count.chosen[partition], columns, began_s)
+                batch = self._records.add_columns(topic, slots[partition], columns, began_s)
                 self._intake.batch_opened(batch)
                 batches.append(batch)
         finally:
             self._waiters.open()
         self._sender.wake()
         return batches
+
+
+def _rows_by_partition(keys: Sequence[bytes | None], count: int, keyless: int) -> dict[int, Sequence[int]]:
+    """Return the positions of each partition's keys, in order."""
+    found: defaultdict[int, list[int]] = defaultdict(list)
+    count = int(count)
+    for row, hashed in enumerate(positive_hashes([key or b"" for key in keys])):
+        found[keyless if keys[row] is None else hashed % count].append(row)
+    return dict(found)
+
+
+def _batches(
+    rows: Sequence[int], sizes: Sequence[int], extra: int, batch_bytes: int
+) -> Iterator[tuple[Sequence[int], int]]:
+    """Yield the rows and buffer size of each batch. A record takes `extra` bytes beyond its size."""
+    ends = list(accumulate([sizes[row] + extra for row in rows]))
+    first = before = 0
+    while first < len(rows):
+        last = bisect_right(ends, before + batch_bytes, first + 1)
+        yield rows[first:last], ends[last - 1] - before
+        first, before = last, ends[last - 1]

@@ -150,6 +150,13 @@ class BatchDelivery:
         _wait(self._batch)
         return batch_outcome(self._batch)
 
+    def _failed_count(self) -> int:
+        """Count the failed records. A batch with keys may have been divided, and have failed in part."""
+        failed = [part for part in self._batch.leaves() if part.error is not None]
+        for part in failed:
+            part.mark_told(part.count)
+        return sum(part.count for part in failed)
+
 
 def record_outcome(batch: Batch | MixedBatch, position: int) -> RecordMetadata:
     """Return the metadata of a record whose batch has finished, or raise the batch's error."""

@@ -6,6 +6,7 @@ import os
 import re
 import sys
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
@@ -34,7 +35,8 @@ Values of -o:
   start        from the first record (default)
   end          only new records
   N  +N  -N    from offset N; skip the first N records; only the last N records
-  N:M          from N up to but excluding M; N and M as above; also N: and :M
+  N:M          from N up to but excluding M; N and M as above; also N: and :M.
+               It waits until each partition has reached M, unless -e is given
   :end         up to the current end, as with -e
   @TIME        from the first record appended at TIME or later
   @TIME:TIME   up to the second time; it can also be `end`, or a duration: 1h30m
@@ -198,9 +200,7 @@ async def consume(options: Options) -> int:
 
     wanted = parse_offset(options.offset)
     end: Start | None = wanted.end
-    if options.exit:
-        if end not in (None, "latest"):
-            _refuse_two_ends(options.offset)
+    if options.exit and end is None:
         end = "latest"
     if options.group is not None:
         _check_group(options, end)
@@ -256,6 +256,7 @@ async def _print(
     from quorumlog.command.consume.group_end import POLL_MS, GroupEnd, end_offsets
     from quorumlog.command.consume.one_key import check_options, print_key
     from quorumlog.command.consume.printer import Selection, cancel_on_broken_pipe, show_of
+    from quorumlog.command.consume.range_end import RangeEnd
     from quorumlog.command.terminal.open_transactions import noting_open_transactions
 
     selection = Selection(options.key, options.value)
@@ -271,23 +272,35 @@ async def _print(
         return 0
     async with client_of(options) as client:
         topics = await _matching(client, options.topics) if options.regex else options.topics
-        consumer = client.consumer(
+        consumer_of = partial(
+            client.consumer,
             *topics,
             partitions=options.partition or None,
-            start=start,
-            end=None if group else end,
             from_node=options.node,
             consistency=options.consistency,
             after=options.after,
+        )
+        end_offset = end if isinstance(end, int) and end >= 0 else None  # no other end can be in the future
+        ends: dict[tuple[str, int], int] = {}
+        if end_offset is not None and options.exit:
+            async with consumer_of(start="latest", end="latest") as probe:
+                ends = {place: min(each, end_offset) for place, each in (await probe.end_offsets()).items()}
+        consumer = consumer_of(
+            start=start,
+            end=None if group else ends or end,
             reverse=reverse,
             strict=not skips,
             group=group,
             on_gap=(lambda *_: None) if skips else None,  # the client logs a warning
             config={"commit_interval_ms": POLL_MS} if group and end else None,
         )
-        getbatch: Callable[[int | None], Awaitable[RecordBatch | None]] = consumer.getbatch
+        getbatch: Callable[[int | None], Awaitable[RecordBatch | None]] = partial(
+            consumer.getbatch, merged=True
+        )
         if group and end:
             getbatch = GroupEnd(client, consumer, group, await end_offsets(client, topics)).getbatch
+        elif end_offset is not None and not options.exit:
+            getbatch = RangeEnd(consumer, end_offset).getbatch
         awaited = topics if end is not None or reverse else ()
         async with consumer, cancel_on_broken_pipe(), noting_open_transactions(client, awaited):
             while left:
@@ -326,9 +339,3 @@ def _check_group(options: Options, end: Start | None) -> None:
         raise UnknownOption(
             f"--group does not support an end position, as in --offset {options.offset}; use --exit or --num"
         )
-
-
-def _refuse_two_ends(offset: str) -> None:
-    from quorumlog.client.base.errors import UnknownOption
-
-    raise UnknownOption(f"--exit: not allowed, because --offset {offset} already sets an end")

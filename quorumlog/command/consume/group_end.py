@@ -53,7 +53,7 @@ class GroupEnd:
                 await self._consumer.pause(self._overrun[:2])
                 await self._consumer.seek(*self._overrun)
                 self._overrun = None
-            batch = await self._consumer.getbatch(int(max(0, min(POLL_MS, idle.left_s * 1000))))
+            batch = await self._consumer.getbatch(int(max(0, min(POLL_MS, idle.left_s * 1000))), merged=True)
             if batch is not None:
                 count = bisect_left(batch.offsets, self._ends.get((batch.topic, batch.partition), 0))
                 if count < len(batch):

@@ -81,6 +81,7 @@ class Batch(Protocol):
 Show: TypeAlias = Callable[[Batch, int], int]  # prints up to N records, returns the count
 
 _POLL_S = 0.5
+_to_json = json.JSONEncoder(ensure_ascii=False).encode  # json.dumps() would create one for each record
 
 
 class RecordFormat:
@@ -182,7 +183,7 @@ def _show_template(records: Sequence[Record], template: RecordFormat) -> int:
 
 def _show_lines(records: Sequence[Record], made: Callable[[Record], dict[str, Any]]) -> int:
     if records:
-        text = "\n".join([json.dumps(made(record), ensure_ascii=False) for record in records])
+        text = "\n".join([_to_json(made(record)) for record in records])
         _write((visible_json(text) if sys.stdout.isatty() else text).encode("utf-8", "replace") + b"\n")
     return len(records)
 

@@ -70,13 +70,29 @@ Placeholders for templates in -f, separated by literal text:
 @click.option(
     "--raw",
     is_flag=True,
-    help="send the exact bytes: do not strip a byte order mark or CR, and do not decode UTF-16",
+    help="send the exact bytes: do not strip a byte order mark or CR, and do not refuse binary input",
+)
+@click.option(
+    "--encoding",
+    metavar="NAME",
+    help="convert the input from this encoding, such as cp1252 or utf-16, to UTF-8",
+)
+@click.option(
+    "--skip-lines",
+    type=whole(0, MAX_INT32),
+    metavar="N",
+    help="skip the first N lines of each input, such as a title; 0 confirms that a CSV header is not a title",
+)
+@click.option(
+    "--quoting",
+    type=OneOf(("csv", "none")),
+    help="whether quotes enclose CSV fields, or are data (default: csv, but detected for TSV)",
 )
 @click.option(
     "-f",
     "--format",
     metavar="FORMAT",
-    help="input format: json (as from consume -J), csv (rows become JSON objects, keyed by the header), or "
+    help="input format: json (as from consume -J), csv (CSV or TSV rows become JSON objects), or "
     "a template such as '%k %v', see below",
 )
 @click.option("-J", "as_json", is_flag=True, help="same as --format json")
@@ -84,7 +100,7 @@ Placeholders for templates in -f, separated by literal text:
     "-K",
     "--key-delimiter",
     metavar="DELIMITER",
-    help="split each line into key and value at DELIMITER; lines without it have no key",
+    help=r"split each line into key and value at DELIMITER, such as '\t'; lines without it have no key",
 )
 @click.option(
     "--key-field", metavar="NAME", help="take the key from this CSV column, or field of a JSON line"

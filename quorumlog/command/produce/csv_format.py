@@ -2,156 +2,205 @@
 
 from __future__ import annotations
 
-import csv
-import json
 import re
-from collections import Counter
-from itertools import pairwise
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import islice
+from json.encoder import encode_basestring
 from typing import Final
 
-from quorumlog.client.producer.outgoing import ProducerRecord
-from quorumlog.command.produce.key_field import key_field_in
+from quorumlog.command.produce.csv_header import DELIMITERS, SKIP_ADVICE, Header, delimiter_of
+from quorumlog.command.produce.csv_quotes import (
+    QUOTING_ADVICE,
+    UNCLOSED,
+    Row,
+    evidence,
+    joins_rows,
+    split,
+    unpadded,
+)
+from quorumlog.command.produce.rows import Rows
+from quorumlog.proto.protocol import BATCH_BYTES_MAX
+from quorumlog.proto.text import BadText
 
-_DELIMITERS: Final = ",;\t|"
+_SAMPLE_ROWS: Final = 50  # more than titles and metadata take
+# Empty rows, and the line with which Excel names the delimiter.
+_ABOVE_HEADER: Final = re.compile(rf'(?:[{DELIMITERS}" \r]*+\n|"?sep=(.)"?\n)*+')
 
 
-class BadTable(Exception):
-    """A CSV error that makes the rest of the file unreadable. A single bad row raises ValueError instead."""
-
-
+@dataclass(slots=True)
 class CsvFormat:
-    """Converts CSV rows to records with JSON values. It is fed line by line; a row may span lines."""
+    """Parses one CSV file, some lines at a time. A row may span lines."""
 
-    def __init__(self, delimiter: str | None, key_field: str | None, row_size_max: int) -> None:
-        """Create a CSV parser. If `delimiter` is None, it is detected from each file's header row."""
-        self._given, self._key_field, self._row_size_max = delimiter, key_field, row_size_max
-        self._delimiter = delimiter
-        self._names: list[str] = []
-        self._key_column: str | None = None  # as this file spells it
-        self._open: list[str] = []  # the lines of a row that ends within quotes so far
-        self._open_size = 0
-        self._is_padded = False  # the header has a space next to each delimiter
-        self.kept_spaces: str | None = None  # the file's first unquoted field whose outer spaces were kept
-        csv.field_size_limit(2 * row_size_max + 1)  # the open lines, and one more
+    delimiter: str | None = None  # None: that of the header row
+    key_field: str | None = None
+    quoting: str | None = None  # "csv" or "none"; None: "csv", but a TSV file's rows decide
+    trusts_header: bool = False  # the user says that it is not a title
+    only_checks: bool = False  # look for mistakes of the whole file; the result may lack rows
+    _header: Header | None = None
+    _found_quoting: str | None = None
+    _has_rows: bool = False
+    _held: str = ""  # the lines of an incomplete row
+    _next: int = 1  # the number of the next line
 
-    def parse(self, line: bytes) -> ProducerRecord | None:
-        """Add a line; return the record of the row that it ends, if any. Raises ValueError, BadTable."""
-        text = line.decode(errors="surrogateescape")
-        is_open = self._ends_in_quotes(text)
-        self._open.append(text)
-        self._open_size += len(line) + 1
-        if is_open:
-            if self._open_size > self._row_size_max:
-                raise self._unclosed()
-            return None
-        row, self._open, self._open_size = "\n".join(self._open), [], 0
-        if not row.strip():
-            return None
-        if self._names:
-            return self._record(row)
+    @property
+    def held_lines(self) -> int:
+        """The number of lines that wait for the end of their row."""
+        return self._held.count("\n")
+
+    def rows(self, lines: Sequence[bytes], numbers: Sequence[int], *, final: bool) -> Rows:
+        """Add consecutive lines, and return the rows that they complete. Raises BadText."""
+        rows = Rows()
+        text = self._held + b"\n".join([*lines, b""]).decode()
+        first = (numbers[0] if numbers else self._next) - self.held_lines
+        self._held, self._next = "", first + text.count("\n")
+        if self._header is None:
+            text, first = self._read_header(text, first, rows, final)
+        if self._header is None:
+            return rows
+        if self.only_checks and self._has_rows and '"' not in text and "\ufeff" not in text:
+            return rows
+        is_quoted = self._is_quoted(text, first, rows, final or len(text) > 2 * BATCH_BYTES_MAX)
+        if is_quoted is None:
+            self._held = text
+        else:
+            self._read_rows(text, first, rows, is_quoted=is_quoted, final=final)
+        return rows
+
+    def _read_header(self, text: str, first: int, rows: Rows, final: bool) -> tuple[str, int]:
+        """Take the header row if it is complete. Return the text after it, and its first line's number."""
+        above = _ABOVE_HEADER.match(text)
+        assert above is not None
+        self.delimiter = self.delimiter or above[1]
+        text, first = text[above.end() :].removeprefix("\ufeff"), first + above[0].count("\n")
+        if not text:
+            return text, first
+        is_quoted = self.quoting != "none"
         try:
-            self._read_header(row)
+            delimiter = self.delimiter or delimiter_of(text)
+            bare, _ = unpadded(text, delimiter, is_quoted=is_quoted, is_padded=False)
+            _, end, fields, error = next(split(bare, delimiter, is_quoted=is_quoted))
+            if error == UNCLOSED and not final and len(text) <= BATCH_BYTES_MAX:
+                self._held = text
+                return "", first
+            *own, rest = text.split("\n", end)
+            if error:
+                raise ValueError(_reason(error))
+            self._header = header = Header(fields, "\n".join(own), delimiter, self.key_field)
+            if not header.names:
+                raise ValueError("no column has a name")
+            if end > 1 and self.quoting is None and joins_rows(fields, header):
+                raise ValueError(f"a quote joins {end} lines: {QUOTING_ADVICE}")
         except ValueError as error:
-            raise BadTable(f"header row: {error}") from None
-        return None
+            raise BadText(f"line {first}, the header row: {error}; {SKIP_ADVICE}") from None
+        is_undecided = delimiter == "\t" and fields == header.line.split("\t")
+        self._found_quoting = self.quoting or (None if is_undecided else "csv")
+        rows.columns = header.names
+        return rest, first + end
 
-    def end_file(self) -> None:
-        """Prepare for the next file, which has its own header. Raises BadTable."""
-        if self._open:
-            raise self._unclosed()
-        self._delimiter, self._names, self.kept_spaces = self._given, [], None
+    def _is_quoted(self, text: str, first: int, rows: Rows, final: bool) -> bool | None:
+        """Whether quotes enclose fields, or None if that takes more lines. Raises BadText.
 
-    def _unclosed(self) -> BadTable:
-        return BadTable(f"a quote is not closed in the row that starts with {self._open[0][:40]!r}")
+        Databases and Unix tools write TSV without quoting. Spreadsheets and CSV libraries quote it.
+        """
+        assert self._header is not None
+        if self._found_quoting is None and '"' in text:
+            found = evidence(text, self._header, final=final)
+            line = first + text.count("\n", 0, text.index('"'))
+            if found["csv"] != found["none"]:
+                self._found_quoting = "csv" if found["csv"] > found["none"] else "none"
+            elif found["open"]:
+                return None
+            elif found["doubled"] and not found["none"]:
+                self._found_quoting = "csv"
+            elif found["csv"] or found["comma"]:
+                raise BadText(f"the quotes from line {line} on have two readings: {QUOTING_ADVICE}")
+            elif found["either"]:
+                rows.warnings["quotes"] = f"the quotes from line {line} on were kept: {QUOTING_ADVICE}"
+        return self._found_quoting == "csv"
 
-    def _ends_in_quotes(self, line: str) -> bool:
-        if '"' not in line:
-            return bool(self._open)
-        line = ('"' if self._open else "") + line.replace("\r", " ")
-        if not self._names and self._delimiter is None:
-            return line.count('"') % 2 == 1
-        reader = csv.reader([f"{line}\n"], delimiter=self._delimiter or ",", skipinitialspace=True)
-        return next(reader)[-1].endswith("\n")
+    def _read_rows(self, text: str, first: int, rows: Rows, *, is_quoted: bool, final: bool) -> None:
+        header = self._header
+        assert header is not None
+        # Files that were joined with `cat` keep their byte order marks.
+        lines = text.split("\n") if "\ufeff" in text else ()
+        marked = {at for at, line in enumerate(lines) if line.startswith("\ufeff")}
+        bare = re.sub("(?m)^\ufeff", "", text) if marked else text
+        bare, kept = unpadded(bare, header.delimiter, is_quoted=is_quoted, is_padded=header.is_padded)
+        if kept := [field for field in kept if field.strip()]:
+            rows.warnings["spaces"] = f"spaces around unquoted CSV fields were kept, as in {kept[0][:40]!r}"
+        numbers: list[int] = []
+        values: list[bytes] = []
+        keys: list[bytes] = []
+        width = 0 if header.unnamed or marked else len(header.names)  # of rows that need no closer look
+        for row in split(bare, header.delimiter, is_quoted=is_quoted):
+            start, end, fields, error = row
+            lead = fields[0].strip().lower() if fields else ""
+            if lead and len(fields) == width and end - start == 1 and lead not in header.lowered:
+                value = header.template % tuple(map(encode_basestring, fields))
+            elif (
+                error == UNCLOSED
+                and not final
+                and len(rest := text.split("\n", start)[-1]) <= BATCH_BYTES_MAX
+            ):
+                self._held = rest
+                break
+            else:
+                value = self._unusual(row, first, rows, is_marked=start in marked)
+                header = self._header or header
+            if value:
+                numbers.append(first + start)
+                values.append(value.encode())
+                if header.key_at is not None:
+                    keys.append(fields[header.key_at].encode())
+        if not self._has_rows and not self.trusts_header:
+            self._check_header(bare, is_quoted)
+        self._has_rows |= bool(values)
+        rows.numbers, rows.values, rows.keys = numbers, values, keys
 
-    def _read_header(self, row: str) -> None:
-        if "\0" in row:
-            raise ValueError("the file has null bytes (a workbook, or UTF-16?): save it as CSV UTF-8")
-        if row.startswith("sep=") and len(row) == len("sep=;"):  # for Excel
-            self._delimiter = self._given or row[-1]
-            return
-        if not row.strip(f'{_DELIMITERS}" '):
-            return
-        self._delimiter = self._delimiter or _delimiter_of(row)
-        delimiter = self._delimiter or ","
-        cells = "_".join(row.rstrip(f"{delimiter} ").split('"')[::2]).split(delimiter)
-        self._is_padded = len(cells) > 1 and all(
-            " " in left[-1:] + right[:1] for left, right in pairwise(cells)
+    def _unusual(self, row: Row, first: int, rows: Rows, *, is_marked: bool) -> str:
+        """Return the JSON of a row, or nothing if it is empty, a header or skipped. Raises BadText."""
+        (start, end, fields, error), header = row, self._header
+        assert header is not None
+        line = first + start
+        if end - start > 1 and (not header.fits(fields) or (not self.quoting and joins_rows(fields, header))):
+            problem = "is not closed" if error else f"joins the lines up to {first + end - 1} into one row"
+            raise BadText(f"line {line}: a quote {problem}; correct it, or {QUOTING_ADVICE}")
+        if not error and not "".join(fields).strip():
+            return ""
+        if names := header.repeated_by(fields):
+            rows.warnings["header"] = f"line {line} repeats the header, so it was not stored"
+            self._header = Header(names, header.line, header.delimiter, self.key_field)
+            return ""
+        if is_marked:
+            raise BadText(f"another file with other columns starts at line {line}: pass each file with -i")
+        try:
+            if error:
+                raise ValueError(_reason(error))
+            return header.json_of(fields)
+        except ValueError as problem:
+            rows.skipped[line] = str(problem)
+            return ""
+
+    def _check_header(self, text: str, is_quoted: bool) -> None:
+        header, lines = self._header, text.split("\n")
+        assert header is not None
+        below = (
+            (lines[start], fields)
+            for start, _, fields, error in split(text, header.delimiter, is_quoted=is_quoted)
+            if error != UNCLOSED and (error or "".join(fields).strip())
         )
-        names = [name.strip() for name in _fields(self._unpadded(row, delimiter), delimiter)]
-        self.kept_spaces = None
-        while names and not names[-1]:
-            names.pop()
-        if twice := [name for name, count in Counter(names).items() if count > 1]:
-            raise ValueError(f"several columns have the name {twice[0][:40]!r}")
-        if self._key_field is not None:
-            self._key_column = key_field_in(names, self._key_field)
-        self._names = names
-        if len(names) == 1:  # spreadsheets pad a title with delimiters
-            self._delimiter = self._given
-
-    def _record(self, row: str) -> ProducerRecord | None:
-        if self._delimiter is None:  # the header has one column, or it is a title
-            if any(_width(row, each) > 1 for each in _DELIMITERS):
-                advice = "delete the lines above the header, or set the delimiter with -D"
-                raise BadTable(f"the first row, {self._names[0][:40]!r}, has only one column: {advice}")
-            self._delimiter = ","
-        fields, count = _fields(self._unpadded(row, self._delimiter), self._delimiter), len(self._names)
-        if not any(fields):
-            return None
-        if len(fields) < count or any(fields[count:]):
-            raise ValueError(f"expected {count} fields, as in the header row, got {len(fields)}")
-        value = dict(zip(self._names, fields, strict=False))
-        key = None if self._key_column is None else value[self._key_column].encode()
-        return ProducerRecord(json.dumps(value, ensure_ascii=False).encode(), key)
-
-    def _unpadded(self, row: str, delimiter: str) -> str:
-        """Remove the spaces around quoted fields, and around all fields if the header is padded too."""
-        bounded = f"{delimiter}{row}{delimiter}"
-        if delimiter == " " or not (f" {delimiter}" in bounded or f"{delimiter} " in bounded):
-            return row
-        end = re.escape(delimiter)
-        fields = re.findall(rf'( *+"(?:[^"]++|"")*+" *+|[^{end}]*+){end}', row + delimiter)
-        for at, field in enumerate(fields):
-            bare = field.strip(" ")
-            if self._is_padded or bare.startswith('"'):
-                fields[at] = bare
-            elif bare != field and self.kept_spaces is None:
-                self.kept_spaces = field
-        return delimiter.join(fields)
+        sample = list(islice(below, _SAMPLE_ROWS))
+        if doubt := header.doubt(sample, has_delimiter=self.delimiter is not None):
+            raise BadText(
+                f"{header.line[:60]!r} may not be the header row, because {doubt}; {SKIP_ADVICE}; if there "
+                "are none, pass --skip-lines 0"
+            )
 
 
-def _delimiter_of(header: str) -> str | None:
-    """Guess the CSV delimiter that gives the most columns; None for a single column. Raises ValueError."""
-    widths = Counter({each: _width(header, each) for each in _DELIMITERS})
-    (best, most), (second, fewer) = widths.most_common(2)
-    if most == fewer > 1:
-        raise ValueError(f"the delimiter may be {best!r} or {second!r}: choose it with -D")
-    return best if most > 1 else None
-
-
-def _width(row: str, delimiter: str) -> int:
-    """Count the columns, without the delimiters within quotes."""
-    return 1 + "".join(row.split('"')[::2]).count(delimiter)
-
-
-def _fields(row: str, delimiter: str) -> list[str]:
-    try:
-        row.encode()
-        return next(csv.reader([row], delimiter=delimiter, strict=True))
-    except UnicodeEncodeError:
-        raise ValueError("not UTF-8: save the file as CSV UTF-8") from None
-    except csv.Error as error:
-        is_cr = "new-line" in str(error)  # by text: it only chooses the wording
-        raise ValueError(
-            "a line ends with CR: save the file with LF or CRLF" if is_cr else f"not CSV: {error}"
-        ) from None
+def _reason(error: str) -> str:
+    """Explain an error of the `csv` module."""
+    if "new-line" in error:
+        return "a CR is in an unquoted field: save the file with LF or CRLF"
+    problem = "a quote is not closed" if error == UNCLOSED else "a field continues after its closing quote"
+    return f"{problem}; if quotes are data, pass --quoting none"

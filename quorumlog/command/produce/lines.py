@@ -34,12 +34,11 @@ class LineSplitter:
         if ends:
             self._keep(ends[0])
             complete += self._complete()
-            for line in ends[1:]:
-                self.lines += 1
-                if len(line) <= self.max_line_size:
-                    complete.append(line)
-                else:
-                    self.skipped.append(SkippedLine(self.lines, len(line)))
+            if max(map(len, ends)) <= self.max_line_size:
+                self.lines += len(ends) - 1
+                complete += ends[1:]
+            else:
+                complete += self.take(ends[1:])
         self._keep(rest)
         return complete
 

@@ -1,58 +1,54 @@
-"""Decodes the input of `produce`, in the encodings that editors and spreadsheets write.
-
-A byte order mark (BOM) is dropped, and selects UTF-16 or UTF-32; without one, the text is UTF-8.
-"""
+"""Decodes the input of `produce`, and normalizes its line ends. No I/O."""
 
 from __future__ import annotations
 
 import codecs
-from typing import Final
+import re
 
 from quorumlog.proto.text import BadText
 
-# UTF-32 first: its little-endian mark starts with that of UTF-16.
-_MARKS: Final = {
-    codecs.BOM_UTF32_LE: "utf-32-le",
-    codecs.BOM_UTF32_BE: "utf-32-be",
-    codecs.BOM_UTF16_LE: "utf-16-le",
-    codecs.BOM_UTF16_BE: "utf-16-be",
-    codecs.BOM_UTF8: "",
-}
-
 
 class TextStream:
-    """Converts a file, chunk by chunk, to UTF-8 without a BOM. Invalid UTF-8 passes through unchanged."""
+    """Converts a file, chunk by chunk, to UTF-8 without a byte order mark (BOM)."""
 
-    def __init__(self, *, crlf: bool = True) -> None:
-        """If `crlf` is set, also convert CRLF to LF."""
+    def __init__(self, encoding: str | None = None, *, crlf: bool = True, is_text: bool = False) -> None:
+        """`crlf`: convert CRLF to LF. `is_text`: the format is CSV or JSON, whose lines may also end with CR.
+
+        Other formats are bytes: without an encoding, invalid UTF-8 passes through unchanged.
+        """
+        self._encoding = encoding or "UTF-8"
+        self._errors = "strict" if encoding or is_text else "surrogateescape"
+        self._decoder = codecs.getincrementaldecoder(self._encoding)(self._errors)
         self._crlf = crlf
-        self._start: bytes | None = b""  # the first bytes, while they may be part of a BOM
-        self._decoder: codecs.IncrementalDecoder | None = None
+        self._mark = "\ufeff"  # empty after the first character
+        self._line_end = b"" if is_text and crlf else b"\n"  # empty until the first line ends
         self._held = b""  # a CR at the end of a chunk
+        self._line = 1
 
     def feed(self, chunk: bytes, *, final: bool = False) -> bytes:
         """Add a chunk and return the text that can be converted so far. Raises BadText."""
-        if self._start is not None:
-            chunk = self._without_mark(self._start + chunk, final)
-        if self._decoder is not None:
-            try:
-                chunk = self._decoder.decode(chunk, final).encode()
-            except UnicodeDecodeError as error:
-                problem = f"the file starts with the byte order mark of {error.encoding.upper()}"
-                raise BadText(f"{problem}, but is not valid in that encoding: {error.reason}") from None
-        chunk, self._held = self._held + chunk, b""
-        if self._crlf and b"\r" in chunk:
-            if chunk.endswith(b"\r") and not final:
-                chunk, self._held = chunk[:-1], b"\r"
-            return chunk.replace(b"\r\n", b"\n")
-        return chunk
+        text, self._held = self._held + self._decoded(chunk, final), b""
+        if self._crlf and b"\r" in text:
+            if text.endswith(b"\r") and not final:
+                text, self._held = text[:-1], b"\r"
+            text = text.replace(b"\r\n", b"\n")
+        if not self._line_end and (end := re.search(rb"[\r\n]", text)):
+            self._line_end = end[0]
+        if self._line_end == b"\r":
+            text = text.replace(b"\r", b"\n")
+        if self._errors == "strict":
+            self._line += text.count(b"\n")
+        return text
 
-    def _without_mark(self, start: bytes, final: bool) -> bytes:
-        if not final and any(mark != start and mark.startswith(start) for mark in _MARKS):
-            self._start = start
-            return b""
-        self._start = None
-        mark = next(filter(start.startswith, _MARKS), b"")
-        if encoding := _MARKS.get(mark):
-            self._decoder = codecs.getincrementaldecoder(encoding)()
-        return start[len(mark) :]
+    def _decoded(self, chunk: bytes, final: bool) -> bytes:
+        try:
+            if text := self._decoder.decode(chunk, final):
+                text, self._mark = text.removeprefix(self._mark), ""
+            return text.encode(errors=self._errors)
+        except UnicodeError as error:
+            before = error.object[: error.start] if isinstance(error, UnicodeDecodeError) else b""
+            line = self._line + len((self._held + before + b".").splitlines()) - 1
+            raise BadText(
+                f"line {line} is not {self._encoding}: name the file's encoding with --encoding, such as "
+                "cp1252 for Excel's CSV, or utf-16-le"
+            ) from None

@@ -11,7 +11,7 @@ import pytest
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import InvalidRequest, UnknownOption
 from quorumlog.command import main as main_module
-from quorumlog.command.produce.line_parser import InputFormat
+from quorumlog.command.produce.line_formats import InputFormat
 from quorumlog.command.shell.connection import profile_of
 from quorumlog.command.shell.parser import Options
 from quorumlog.command.shell.profile_file import load_profiles, save_profiles

@@ -9,7 +9,7 @@ from textwrap import indent
 import pytest
 
 from quorumlog.command.consume.printer import RecordFormat
-from quorumlog.command.produce.line_parser import InputFormat
+from quorumlog.command.produce.line_formats import InputFormat
 from quorumlog.command.shell.offset_range import parse_offset
 from tests.support.command.running import parsed
 from tests.support.docs.pages import TOP, blocks

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from quorumlog.client.base.records import Record
 from quorumlog.client.producer.outgoing import ProducerRecord
 from quorumlog.command.consume.printer import HEADER_LETTERS, LETTERS, RecordFormat
-from quorumlog.command.produce.line_parser import InputFormat
+from quorumlog.command.produce.line_formats import InputFormat
 from quorumlog.command.shell.templates import Field, Part, parse_template, template_text
 
 RECORD = Record(

@@ -443,7 +443,6 @@ async def test_a_node_that_does_not_answer_is_reported_with_cause_and_advice() -
         ("cluster", "check-stop", "--output", "json"),
         ("consume", "one", "--consistency", "strong"),
         ("local", "--input", "/no/such/file"),
-        ("consume", "one", "-o", "1:3", "-e"),
         ("consume", "one", "-o", "3:1"),
         ("consume", "one", "-n", "-1"),
         ("consume", "one", "-f", "%x"),

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.command.produce.line_parser import JsonFormat
+from quorumlog.command.produce.line_formats import JsonLines
 from tests.support.client.clusters import RealCluster
 from tests.support.command.running import run, usage_error
 
@@ -71,11 +71,11 @@ async def test_produce_reads_the_json_that_consume_prints(cluster: RealCluster) 
 )
 def test_json_that_is_not_a_record_is_refused(line: bytes, message: str) -> None:
     with pytest.raises(ValueError, match=message):
-        JsonFormat().parse(line)
+        JsonLines().parse(line)
 
 
 def test_a_value_may_be_json() -> None:
-    assert JsonFormat().parse(b'{"value": {"a": [1, "\xc3\xa9"]}}').value == '{"a": [1, "é"]}'.encode()
+    assert JsonLines().parse(b'{"value": {"a": [1, "\xc3\xa9"]}}').value == '{"a": [1, "é"]}'.encode()
 
 
 @pytest.mark.long

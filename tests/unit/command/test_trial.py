@@ -51,7 +51,7 @@ def test_only_a_complete_and_identical_reading_is_good() -> None:
         assert not Report(**{**good, **broken}).good
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_the_input_may_be_saved_on_windows(tmp_path, encoding):
     (tmp_path / "input").write_bytes("Köln\r\nBonn\r\n".encode(encoding))
     assert list(Input(tmp_path / "input").lines()) == ["Köln".encode(), b"Bonn"]

@@ -1,0 +1,98 @@
+"""InputFile: converts the chunks of one file, of stdin or of the VALUEs to rows. No I/O."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Sequence
+from typing import Final
+
+from quorumlog.command.produce.csv_format import CsvFormat
+from quorumlog.command.produce.input_options import InputOptions
+from quorumlog.command.produce.rows import Rows
+from quorumlog.command.produce.signatures import START_BYTES, check_no_nulls, check_start
+from quorumlog.proto.text import BadText
+
+_BAD_LINES_MAX: Final = 1_000  # before the first record; a program's start-up banner is shorter
+
+_LONE_CR: Final = (
+    r"the input has a CR without LF, which is kept inside its record; use -D '\r' if CR ends the lines, or "
+    "--raw if it is data"
+)
+
+
+class InputFile:
+    """Accounts for each line: it is part of a record or a header, empty, or skipped with a reason."""
+
+    def __init__(
+        self, name: str, options: InputOptions, record_size_max: int, *, only_checks: bool = False
+    ) -> None:
+        """With `only_checks`, it looks for mistakes of the whole file, and its results may lack rows."""
+        self._name, self._options, self._only_checks = name, options, only_checks
+        self._text = options.text_stream()
+        self._splitter = options.splitter(record_size_max)
+        self._format = options.new_format(only_checks=only_checks)
+        self._start = b""
+        self._bad_lines: dict[int, str] = {}  # unreported, since the whole file may have another format
+        self._warned: set[str] = set()
+        self.has_records = False
+
+    @property
+    def line(self) -> int:
+        """The number of the last line whose record, if any, has been returned."""
+        return self._splitter.lines - (self._format.held_lines if isinstance(self._format, CsvFormat) else 0)
+
+    def feed(self, chunk: bytes) -> Rows:
+        """Add a chunk; an empty one ends the file. Raises BadText, and UnknownOption for binary input."""
+        text, final = chunk, not chunk
+        if self._text is not None:
+            is_start = not self._splitter.lines and len(self._start) < START_BYTES
+            if is_start:
+                self._start += chunk[:START_BYTES]
+                check_start(self._name, self._start, self._options.encoding)
+            if is_start and not self._options.encoding and not self._options.allows_nulls:
+                check_no_nulls(self._name, chunk)
+            text = self._text.feed(chunk, final=final)
+            if is_start and not self._options.allows_nulls:
+                check_no_nulls(self._name, text)
+        if self._only_checks and self.has_records and not isinstance(self._format, CsvFormat):
+            return Rows()
+        rows = self._parse(self._splitter.feed(text) + (self._splitter.finish() if final else []), final)
+        if self._options.warns_of_cr and b"\r" in text:
+            rows.warnings["CR"] = _LONE_CR
+        rows.warnings = {
+            subject: each for subject, each in rows.warnings.items() if subject not in self._warned
+        }
+        self._warned.update(rows.warnings)
+        return rows
+
+    def take(self, values: Sequence[bytes]) -> Rows:
+        """Add input that is already split into lines."""
+        return self._parse(self._splitter.take(values), True)
+
+    def _parse(self, lines: Sequence[bytes], final: bool) -> Rows:
+        splitter, limit = self._splitter, self._splitter.max_line_size
+        long = {each.number: each.size for each in splitter.skipped}
+        splitter.skipped.clear()
+        numbers: Sequence[int] = range(splitter.lines - len(lines) - len(long) + 1, splitter.lines + 1)
+        numbers = [number for number in numbers if number not in long] if long else numbers
+        above = bisect_right(numbers, self._options.skip_lines)
+        long = {number: size for number, size in long.items() if number > self._options.skip_lines}
+        if long and isinstance(self._format, CsvFormat):  # it may have opened or closed a quote
+            raise BadText(f"line {min(long)} is too long, so the rows after it cannot be read")
+        rows = self._format.rows(lines[above:], numbers[above:], final=final)
+        self.has_records |= bool(rows.values)
+        self._hold_bad_lines(rows, final)
+        for number, size in long.items():
+            rows.skipped[number] = f"the line has {size} bytes; a record may have at most {limit}"
+        self._options.complete(rows)
+        return rows
+
+    def _hold_bad_lines(self, rows: Rows, final: bool) -> None:
+        """Delay the report of bad lines until there is a good one. Raises BadText if there is none."""
+        rows.skipped, self._bad_lines = self._bad_lines | rows.skipped, {}
+        if not self.has_records and len(rows.skipped) > 1:
+            if final or len(rows.skipped) > _BAD_LINES_MAX:
+                number, reason = min(rows.skipped.items())
+                count = len(rows.skipped)
+                raise BadText(f"none of the first {count:,} rows can be read; line {number}: {reason}")
+            self._bad_lines, rows.skipped = rows.skipped, {}
