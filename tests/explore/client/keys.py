@@ -379,6 +379,9 @@ class Run:
         if not self._files():
             await self._pass_time(ledger)
         fault = self._random.choice(FILE_FAULTS)
+        if fault == "outdated files" and not self._old_files:
+            await self._redact_key(ledger)
+            await self._pass_time(ledger)
         # A process that touches a truncated mapping is killed, as with the offset index.
         is_stopped = fault in ("truncated file", "outdated files") or self._random.random() < 0.5
         if is_stopped:
