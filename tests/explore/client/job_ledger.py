@@ -18,6 +18,7 @@ class Expected:
     position: tuple  # topic, partition, offset
     due_s: float = 0  # the end of its delay
     retry_s: float = 0  # the end of the delay of its last rejection
+    retried_by_s: float = 0  # the same, from its response: the delay begins when a leader has it
     runs: int = 1  # how often it may still be completed
     must_run: bool = True
     ended_s: float = 0  # when `runs` became 0

@@ -134,7 +134,7 @@ class Run:
             async with self._lock:  # the ledger may not know the job's position yet
                 expected = self._ledger.check(job, topics, at_s)
             if self._is_ending:
-                due_s = max(expected.due_s, expected.retry_s)
+                due_s = max(expected.due_s, expected.retry_s and expected.retried_by_s)
                 assert due_s < self._is_ending or at_s < due_s + LATE_S, f"a job is late: {expected}"
             else:
                 await asyncio.sleep(self._random.choice([0, 0, 0.1, 1.5]))
@@ -155,7 +155,7 @@ class Run:
             if "failover" in self._events and self._random.random() < 0.2:  # its response is lost
                 asyncio.get_running_loop().call_later(self._random.uniform(0, 0.002), self._step_down)
             if await job.nack(delay=f"{delay_s}s"):
-                expected.retry_s = retry_s
+                expected.retry_s, expected.retried_by_s = retry_s, time.monotonic() + delay_s
         elif fails and expected.kind == "redriven":
             expected.has_failed = True
             if await job.term():
