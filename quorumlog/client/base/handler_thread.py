@@ -47,12 +47,16 @@ class HandlerThread:
             del call  # it holds the job, and with it a queue that its user may have dropped
 
 
-def _run(function: Callable[[], Any], future: asyncio.Future[Outcome]) -> None:
-    outcome: Outcome
+def outcome_of(function: Callable[..., Any], *arguments: object) -> Outcome:
+    """Call a function, and return its result or its exception."""
     try:
-        outcome = function(), None
+        return function(*arguments), None
     except BaseException as error:  # noqa: BLE001 - the caller decides
-        outcome = None, error
+        return None, error
+
+
+def _run(function: Callable[[], Any], future: asyncio.Future[Outcome]) -> None:
+    outcome = outcome_of(function)
     with suppress(RuntimeError):  # the loop is closed
         future.get_loop().call_soon_threadsafe(resolve, future, outcome)
 

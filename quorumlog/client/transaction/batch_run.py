@@ -10,10 +10,10 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Protocol
+from itertools import chain
+from typing import Any, Final, Protocol, TypeAlias
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.arguments import INT64_MAX
@@ -22,6 +22,7 @@ from quorumlog.client.base.handler_thread import GRACE_S
 from quorumlog.client.base.records import Record
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.transaction.content import Content
+from quorumlog.client.transaction.key_order import KeyOrder
 from quorumlog.client.transaction.processor import STEP_BYTES, AsyncProcessor, fences_of
 from quorumlog.proto.tasks import spawn
 
@@ -29,6 +30,7 @@ log = logging.getLogger("quorumlog.client")
 
 STEP_S: Final = 1.0  # between two commits: about this much work is repeated after a crash
 _LOOK_S: Final = 0.01  # between two checks for due work, so that fast handlers do not each pay for one
+_THREAD_LOOK_S: Final = 0.05  # the same for threads: they leave the loop free, and each check wakes them all
 _LAST_STEP_S: Final = 5.0  # for the commit at a shutdown
 _REFUSALS: Final = errors.InvalidRequest, errors.PermissionDenied, errors.EncodingFailed
 
@@ -45,12 +47,22 @@ class Outcome:
 
 _WRITTEN: Final = Outcome(Content(), 0)
 
+# The records that a worker may handle without returning to the event loop, each with its position.
+Stretch: TypeAlias = Iterator[tuple[int, Record[Any, Any]]]
+Finish: TypeAlias = Callable[[int, Outcome], None]  # takes the output for the record at a position
+
 
 class Work(Protocol):
-    """The interface for handling one input record, and for replacing output that the cluster rejects."""
+    """The interface for handling input records, and for replacing output that the cluster rejects."""
 
-    async def handle(self, record: Record[Any, Any], is_over: Callable[[], bool]) -> Outcome | None:
-        """Run a record's handler, with retries. Return its output, or None if `is_over()` says to stop."""
+    stays_in_thread: bool  # a handler's thread takes one record of a stretch after the other
+
+    async def handle(self, stretch: Stretch, finish: Finish, is_over: Callable[[], bool]) -> None:
+        """Run the handler, with retries, on one or more records of `stretch`, one after the other.
+
+        Each record that is taken is passed to `finish`, unless `is_over()` says to stop. Any thread may take
+        and finish records.
+        """
 
     def refused(self, record: Record[Any, Any], outcome: Outcome, error: QuorumlogError) -> Outcome:
         """Return a dead letter for a record whose handler's output the cluster rejected, or raise `error`."""
@@ -63,6 +75,7 @@ class BatchRun:
       outcome is resolved before the next one, so nothing is written twice.
     - No handler starts during a commit, because a handler that blocks the event loop would delay the commit.
     - Before run() returns, the consumer is rewound to the first uncommitted record.
+    - Handlers' threads run only _stretch() and _finish(), so a record may finish at any point of a commit.
     """
 
     def __init__(
@@ -78,8 +91,6 @@ class BatchRun:
         self._fences = fences_of(records)
         self._ends = self._group.positions_in(self._fences)  # including offsets that have no record
         self._outcomes: list[Outcome | None] = [None] * len(records)
-        self._unstarted = iter(range(len(records)))
-        self._runs: dict[object, deque[int]] = {}  # by key in flight: the positions that wait for it
         self._workers: list[asyncio.Task[None]] = []
         self._committing = asyncio.Lock()
         self._due_s = time.monotonic() + STEP_S  # the next commit
@@ -93,7 +104,8 @@ class BatchRun:
         """Handle and commit the batch, `concurrency` records at a time. A rebalance ends it early."""
         consumer = self._processor._consumer
         count = min(concurrency, len(self._records))
-        self._workers = [spawn(self._work_off(is_alone=count == 1)) for _ in range(count)]
+        order = KeyOrder(self._records, count)
+        self._workers = [spawn(self._work_off(order.positions())) for _ in range(count)]
         consumer._before_end = self._stop
         try:
             running = set(self._workers)
@@ -119,38 +131,39 @@ class BatchRun:
 
     # Handling.
 
-    async def _work_off(self, *, is_alone: bool) -> None:
-        """Handle records until none is left, running those with the same key one at a time and in order."""
+    async def _work_off(self, positions: Iterator[int]) -> None:
+        """Handle the records at these positions, and between them let heartbeats and commits run."""
         try:
-            for position in self._unstarted:
-                if self._is_over:
+            for position in positions:
+                if not self._is_over and self._is_look_due():
+                    await self._membership.turn()
+                    await self._commit(if_due=True)
+                    self._look_s = time.monotonic() + (
+                        _THREAD_LOOK_S if self._work.stays_in_thread else _LOOK_S
+                    )
+                if not self._is_over:
+                    stretch = self._stretch(chain([position], positions))
+                    await self._work.handle(stretch, self._finish, self._has_ended)
+                if self._is_over:  # the record may be unfinished, so its successor must not be released
                     return
-                record = self._records[position]
-                if is_alone or record.key is None:
-                    await self._handle(position)
-                elif (key := (record.topic, record.partition, record.key)) in self._runs:
-                    self._runs[key].append(position)
-                else:
-                    run = self._runs[key] = deque([position])
-                    while run and not self._is_over:
-                        await self._handle(run.popleft())
-                    del self._runs[key]
         except asyncio.CancelledError:
             self._is_over = True  # the records of its key must not be overtaken
             raise
         except BaseException as error:  # noqa: BLE001 - SystemExit in a task of its own would end the loop
             self._is_over, self._failure = True, self._failure or error
 
-    async def _handle(self, position: int) -> None:
-        if time.monotonic() >= self._look_s or self._size > STEP_BYTES:
-            await self._membership.turn()
-            await self._commit(if_due=True)
-            self._look_s = time.monotonic() + _LOOK_S
-        if not self._is_over:
-            outcome = await self._work.handle(self._records[position], self._has_ended)
-            if outcome is not None:
-                self._outcomes[position] = outcome
-                self._size += outcome.content.size
+    def _stretch(self, positions: Iterator[int]) -> Stretch:
+        for position in positions:
+            yield position, self._records[position]
+            if self._is_over or self._is_look_due():
+                return
+
+    def _is_look_due(self) -> bool:
+        return time.monotonic() >= self._look_s or self._size > STEP_BYTES
+
+    def _finish(self, position: int, outcome: Outcome) -> None:
+        self._outcomes[position] = outcome
+        self._size += outcome.content.size
 
     def _has_ended(self) -> bool:
         return self._is_over

@@ -8,18 +8,19 @@ import logging
 import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager
+from contextvars import copy_context
 from dataclasses import dataclass
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
 from quorumlog.client.base.arguments import HeadersArgument, Timestamp, callback, topic_name, whole_number
 from quorumlog.client.base.callback_thread import this_thread
 from quorumlog.client.base.errors import EncodingFailed, QuorumlogError, RecordTooLarge
-from quorumlog.client.base.handler_thread import HandlerThread
+from quorumlog.client.base.handler_thread import HandlerThread, outcome_of
 from quorumlog.client.base.off_loop import awaited_off_loop
 from quorumlog.client.base.records import Record
 from quorumlog.client.base.retries import Backoff
 from quorumlog.client.connection.link import being_cancelled
-from quorumlog.client.transaction.batch_run import BatchRun, Outcome
+from quorumlog.client.transaction.batch_run import BatchRun, Finish, Outcome, Stretch
 from quorumlog.client.transaction.commit import TransactionOptions
 from quorumlog.client.transaction.content import Content
 from quorumlog.client.transaction.processor import AsyncProcessor
@@ -29,6 +30,9 @@ log = logging.getLogger("quorumlog.client")
 
 _PAUSE: Final = Backoff(first_s=0.2, most_s=10.0)  # between the attempts at one record
 _REASON_LENGTH_MAX: Final = 1_000  # characters in the header of a dead letter
+# Fast handlers get larger batches, because each batch costs a transaction and wakes every thread.
+_BATCH_S: Final = 0.25
+_BATCH_RECORDS_MAX: Final = 8_000
 _PLAIN: Final = TransactionOptions()
 _AnyRecord = Record[Any, Any]
 # Makes the span of an attempt at a record.
@@ -86,12 +90,26 @@ class Handling:
     async def run(self, processor: AsyncProcessor[Any, Any], random: Callable[[], float]) -> None:
         """Run the handler on input records and commit its output, until cancelled or the idle timeout."""
         calls = _Calls(self, processor, random)
+        usual_count = processor.max_records
         try:
             while records := await processor._next_records():
+                began_s = time.monotonic()
                 await BatchRun(processor, records, calls).run(self.concurrency)
+                paced_count = int(len(records) * _BATCH_S / max(time.monotonic() - began_s, 1e-6))
+                processor.max_records = max(usual_count, min(paced_count, _BATCH_RECORDS_MAX))
         finally:
             for thread in calls.threads:
                 thread.stop()
+
+
+class _Begun(NamedTuple):
+    """A first attempt that the event loop must complete: the handler raised, or returned an awaitable."""
+
+    position: int
+    record: _AnyRecord
+    results: Results
+    returned: Any
+    error: BaseException | None
 
 
 class _Calls:
@@ -110,13 +128,42 @@ class _Calls:
         is_awaited = is_async(how.handler) or is_async(type(how.handler).__call__)
         awaited = self._call_off_loop if this_thread.is_shared_loop else how.handler
         self._call: Handler = awaited if is_awaited else self._call_in_thread
+        # Waking a thread costs more than a fast handler. A span must begin and end on the event loop, though.
+        self.stays_in_thread = not is_awaited and self._processing is None
 
-    async def handle(self, record: _AnyRecord, is_over: Callable[[], bool]) -> Outcome | None:
+    async def handle(self, stretch: Stretch, finish: Finish, is_over: Callable[[], bool]) -> None:
+        if self.stays_in_thread:
+            begun: _Begun | None = await _completed(*await self._in_thread(self._begin_each, stretch, finish))
+            if begun is not None and (outcome := await self._attempts(begun.record, is_over, begun)):
+                finish(begun.position, outcome)
+            return
+        for position, record in stretch:
+            if outcome := await self._attempts(record, is_over):
+                finish(position, outcome)
+
+    def _begin_each(self, stretch: Stretch, finish: Finish) -> _Begun | None:
+        """In a handler's thread, make the first attempt at each record, until one needs the event loop."""
+        for position, record in stretch:
+            results = Results()
+            # Each call has its own context, so that one record's variables do not reach the next.
+            returned, error = outcome_of(copy_context().run, self._how.handler, record, results)
+            if error is not None or (returned is not None and inspect.isawaitable(returned)):
+                return _Begun(position, record, results, returned, error)
+            finish(position, Outcome(results._content, 1))
+        return None
+
+    async def _attempts(
+        self, record: _AnyRecord, is_over: Callable[[], bool], begun: _Begun | None = None
+    ) -> Outcome | None:
+        """Run a record's handler, with retries. Return its output, or None if `is_over()` says to stop."""
         attempts = self._how.attempts
         for attempt in range(1, attempts + 1):
             results = Results()
             try:
-                if self._processing is None:
+                if begun is not None and attempt == 1:
+                    results = begun.results
+                    await _completed(begun.returned, begun.error)
+                elif self._processing is None:
                     await self._call(record, results)
                 else:
                     with self._processing(record, attempt):
@@ -181,18 +228,29 @@ class _Calls:
         await awaited_off_loop(self._how.handler(record, results))
 
     async def _call_in_thread(self, record: _AnyRecord, results: Results) -> None:
+        await _completed(*await self._in_thread(self._how.handler, record, results))
+
+    async def _in_thread(
+        self, function: Callable[..., Any], *arguments: object
+    ) -> tuple[Any, BaseException | None]:
         if not self._idle:
             self._idle.append(HandlerThread())
             self.threads += self._idle
         thread = self._idle.pop()
-        returned, error = await thread.call(self._how.handler, record, results)
+        ended = await thread.call(function, *arguments)
         self._idle.append(thread)  # not after a cancellation: the handler may still run
-        if isinstance(error, StopIteration):  # it cannot pass through a coroutine
-            raise RuntimeError("the handler raised StopIteration") from error
-        if error is not None:
-            raise error
-        if inspect.isawaitable(returned):  # such as of a lambda that calls a coroutine function
-            await awaited_off_loop(returned)
+        return ended
+
+
+async def _completed(returned: Any, error: BaseException | None) -> Any:
+    """Raise the error of a call in a thread, or return its result, which is awaited if necessary."""
+    if isinstance(error, StopIteration):  # it cannot pass through a coroutine
+        raise RuntimeError("the handler raised StopIteration") from error
+    if error is not None:
+        raise error
+    if inspect.isawaitable(returned):  # such as of a lambda that calls a coroutine function
+        return await awaited_off_loop(returned)
+    return returned
 
 
 def _place(record: _AnyRecord) -> str:

@@ -6,7 +6,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import threading
+import time
 from collections import Counter
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -15,8 +17,17 @@ from typing import Any
 import pytest
 
 import quorumlog
-from quorumlog.client import GroupFenced, InvalidRequest, Record, TopicPartition, UnknownOption, UnknownTopic
+from quorumlog.client import (
+    GroupFenced,
+    InvalidRequest,
+    ProducerRecord,
+    Record,
+    TopicPartition,
+    UnknownOption,
+    UnknownTopic,
+)
 from quorumlog.client.base import errors
+from quorumlog.client.base.handler_thread import HandlerThread
 from quorumlog.embedded.log import AsyncEmbeddedLog
 from quorumlog.proto import service_pb2
 from tests.support.waiting import UNIT_S
@@ -159,6 +170,52 @@ async def test_handlers_run_at_the_same_time_and_a_key_stays_in_order(log: Async
     assert 1 < most <= 3
     assert all(found == sorted(found) for found in seen.values())
     assert await values(log) == numbers(40)
+
+
+@pytest.mark.parametrize("concurrency", [1, 16])
+async def test_a_function_keeps_key_order_and_retries_without_a_thread_switch_per_record(
+    log: AsyncEmbeddedLog, monkeypatch: pytest.MonkeyPatch, concurrency: int
+) -> None:
+    monkeypatch.setattr("quorumlog.client.transaction.handling._PAUSE", errors_at_once())
+    monkeypatch.setattr("quorumlog.client.transaction.batch_run._THREAD_LOOK_S", 60.0)
+    call, switches = HandlerThread.call, []
+    monkeypatch.setattr(HandlerThread, "call", lambda *arguments: switches.append(1) or call(*arguments))
+    count, failing, flaky, awaited = 1_500, 100, 200, 300
+    previous = contextvars.ContextVar[int]("previous")
+    seen: dict[bytes | None, list[int]] = {}
+
+    async def send_later(record: Record[bytes, bytes], results: Any) -> None:
+        results.send("results", record.value)
+
+    def handle(record: Record[bytes, bytes], results: Any) -> Any:
+        assert previous.get(None) is None
+        previous.set(record.offset)
+        if record.offset % 7 == 0:
+            time.sleep(0)  # lets another thread run
+        offsets = seen.setdefault(record.key, [])
+        offsets.append(record.offset)
+        if record.offset == awaited:
+            return send_later(record, results)
+        results.send("results", record.value)
+        if record.offset == failing or (record.offset == flaky and offsets.count(flaky) == 1):
+            raise ValueError("no such table")
+        return None
+
+    await log.create_topic("many")
+    async with log.producer() as producer:
+        await producer.send_records(
+            "many", [ProducerRecord(b"%d" % n, b"%d" % (n % 20)) for n in range(count)]
+        )
+    await log.process(
+        "many", handler=handle, concurrency=concurrency, attempts=2, dead_letters="dead", **IDLE
+    )
+    assert all(found == sorted(found) for found in seen.values())
+    assert Counter(each for found in seen.values() for each in found) == Counter(
+        [*range(count), failing, flaky]
+    )
+    assert await values(log) == [each for each in numbers(count) if int(each) != failing]
+    assert await values(log, "dead") == [b"%d" % failing]
+    assert 0 < len(switches) < count // 5
 
 
 async def test_a_record_that_never_works_becomes_a_dead_letter(
