@@ -10,9 +10,12 @@ records of pending redactions.
 from __future__ import annotations
 
 import asyncio
+from bisect import bisect_left
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from typing import Any, Final, TypeAlias, cast
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final
 
 from quorumlog.backup.checker import check_topics
 from quorumlog.backup.index import Backup, BackupError, BackupTopic
@@ -21,13 +24,16 @@ from quorumlog.backup.restorer import abort_open_transactions
 from quorumlog.backup.target import Target
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import TopicExists
-from quorumlog.client.producer.outgoing import ProducerRecord
+from quorumlog.client.base.records import RecordBatch
+from quorumlog.client.producer.batch import Columns, buffered_size
+from quorumlog.client.producer.producer import AsyncProducer
+from quorumlog.copying.columns import SourceColumns, TargetColumns
 from quorumlog.node.machine.bucket import BUCKET
 from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.node.machine.transaction_index import PartitionTransactions
 from quorumlog.proto import entry_pb2
-from quorumlog.proto.batch import BadBatch, Header, decode_batch
-from quorumlog.proto.delays import Headers, in_copy
+from quorumlog.proto.batch import BadBatch, decode_batch
+from quorumlog.proto.delays import Headers
 from quorumlog.proto.kafka.stored_configs import has_endless_retention
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 from quorumlog.storage.format.aborted import AbortedRanges, is_aborted
@@ -36,7 +42,6 @@ from quorumlog.storage.format.offset_index import BatchRow
 
 _SIZE_LIMITS: Final = "retention_bytes", "retention_records"  # ages count from the restore
 _OVERHEAD_BYTES: Final = 8  # of a record or a header in an uncompressed batch, for tags, sizes and the time
-_Batch: TypeAlias = tuple[int, list[ProducerRecord[Any, Any]]]  # with its partition
 
 
 class TopicRestorer:
@@ -116,20 +121,21 @@ class TopicRestorer:
             )
         if any(there.values()):
             await self._check_begun(self._batches(target, wanted[0], topic), new_name, there)
-        count = await self._write(self._batches(target, wanted[0], topic), topic.name, new_name, there)
+        count = await self._write(self._batches(target, wanted[0], topic), new_name, there)
         if limit := _config_of(topic).get("max_record_bytes"):
             await self._client.alter_topic(new_name, max_record_bytes=limit)
         return count
 
-    async def _refuse_expiry(self, batches: AsyncIterator[_Batch], topic: entry_pb2.TopicState) -> None:
+    async def _refuse_expiry(self, batches: AsyncIterator[RecordBatch], topic: entry_pb2.TopicState) -> None:
         """Raise BackupError if the records exceed a size limit, as they can without their compression."""
         bytes_max, count_max = topic.settings.retention_bytes, topic.settings.retention_records
         if not (bytes_max or count_max):
             return
         sizes, counts = Counter[int](), Counter[int]()
-        async for number, records in batches:
-            sizes[number] += sum(map(_stored_bytes, records))
-            counts[number] += len(records)
+        async for batch in batches:
+            number = batch.partition
+            sizes[number] += SourceColumns(batch, topic.name, _stored_overhead_bytes).bounds[-1]
+            counts[number] += len(batch)
             if 0 < bytes_max < sizes[number] or 0 < count_max < counts[number]:
                 limit_name = "retention_bytes" if 0 < bytes_max < sizes[number] else "retention_records"
                 raise BackupError(
@@ -154,23 +160,18 @@ class TopicRestorer:
                 raise BackupError(f"topic {new_name} already exists: {advice}") from None
 
     async def _write(
-        self, batches: AsyncIterator[_Batch], name: str, new_name: str, there: Mapping[int, int]
+        self, batches: AsyncIterator[RecordBatch], new_name: str, there: Mapping[int, int]
     ) -> int:
         """Produce a backup's records, skipping the first `there[partition]`; return the topic's total."""
         counts = dict.fromkeys(there, 0)
         async with self._client.producer(max_record_size=BATCH_BYTES_MAX) as producer:
-            async for number, records in batches:
-                skipped = max(0, there[number] - counts[number])
-                counts[number] += len(records)
-                for at, record in enumerate(records[skipped:], skipped):
-                    if record.headers and (
-                        headers := in_copy(cast("Headers", record.headers), name, new_name)
-                    ):
-                        await producer.submit_records(new_name, records[skipped:at])
-                        job = producer._checks.record(*record._replace(headers=headers))
-                        await producer._intake.submit(new_name, job, None, delay_ms=1)  # marks its batch
-                        skipped = at + 1
-                await producer.submit_records(new_name, records[skipped:])
+            writer = _Writer(producer, new_name)
+            async for batch in batches:
+                skipped = max(0, there[batch.partition] - counts[batch.partition])
+                counts[batch.partition] += len(batch)
+                if skipped < len(batch):
+                    await writer.add(batch, skipped)
+            await writer.submit()
         if await self._client.end_offsets(new_name) != counts:
             raise BackupError(
                 f"another client wrote to {new_name} during the restore, so it does not match the backup"
@@ -178,19 +179,20 @@ class TopicRestorer:
         return sum(counts.values())
 
     async def _check_begun(
-        self, batches: AsyncIterator[_Batch], new_name: str, there: Mapping[int, int]
+        self, batches: AsyncIterator[RecordBatch], new_name: str, there: Mapping[int, int]
     ) -> None:
         """Raise BackupError unless the last restored record of each partition matches the backup."""
         unconfirmed = {number for number, count in there.items() if count}
         seen = Counter[int]()
-        async for number, records in batches:
+        async for batch in batches:
+            number = batch.partition
             position = there[number] - 1 - seen[number]
-            seen[number] += len(records)
-            if 0 <= position < len(records):
+            seen[number] += len(batch)
+            if 0 <= position < len(batch):
                 async with self._client.consumer(
                     new_name, partitions=[number], start=there[number] - 1, end="latest"
                 ) as consumer:
-                    last, record = await consumer.getone(), records[position]
+                    last, record = await consumer.getone(), batch.columns.record(batch.first + position)
                 if (record.value, record.key, record.timestamp_ms) == (
                     last.value,
                     last.key,
@@ -202,7 +204,7 @@ class TopicRestorer:
 
     async def _batches(
         self, target: Target, backed: BackupTopic, topic: entry_pb2.TopicState
-    ) -> AsyncIterator[_Batch]:
+    ) -> AsyncIterator[RecordBatch]:
         """Yield the records batch by batch, those of each partition in order."""
         for file in backed.files:
             batch_file = await asyncio.to_thread(open_records, target, file)
@@ -217,14 +219,13 @@ class TopicRestorer:
                 except BadBatch as error:
                     self._skip(topic, number, row, error)
                     continue
-                first = topic.partitions[number].start_offset - row.base_offset  # some may be deleted
-                redacted = self._redacted.get(number, ())
-                records = [
-                    ProducerRecord(each.value, each.key, each.headers, number, each.timestamp_ms)
-                    for each, delta in zip(columns.records(), columns.offset_deltas, strict=True)
-                    if delta >= first and row.base_offset + delta not in redacted
-                ]
-                yield number, records
+                # Some records may be deleted.
+                first = bisect_left(
+                    columns.offset_deltas, topic.partitions[number].start_offset - row.base_offset
+                )
+                batch = RecordBatch(topic.name, number, row.base_offset, 0, columns, first, len(columns))
+                for part in _without(batch, self._redacted.get(number, set())):
+                    yield part
 
     def _skip(self, topic: entry_pb2.TopicState, number: int, row: BatchRow, error: BadBatch) -> None:
         first = max(row.base_offset, topic.partitions[number].start_offset)
@@ -235,10 +236,56 @@ class TopicRestorer:
             self._warn(f"{topic.name}/{number}: skipped the malformed batch at {offsets}: {error}")
 
 
-def _stored_bytes(record: ProducerRecord[Any, Any]) -> int:
-    headers = cast("Sequence[Header]", record.headers)
-    size = len(record.value or b"") + len(record.key or b"") + _OVERHEAD_BYTES
-    return size + sum(len(name) + len(value) + _OVERHEAD_BYTES for name, value in headers)
+class _Writer:
+    """Passes records to a producer in full batches, whatever the size of the batches in the backup."""
+
+    def __init__(self, producer: AsyncProducer[Any, Any], topic: str) -> None:
+        self._intake = producer._bulk_intake
+        self._batch_bytes = producer._core.records.batch_bytes
+        self._topic = topic
+        self._partition = 0
+        self._records = TargetColumns()
+
+    async def add(self, batch: RecordBatch, first: int) -> None:
+        """Add a batch's records from position `first` on."""
+        if batch.partition != self._partition:
+            await self.submit()
+            self._partition = batch.partition
+        source = SourceColumns(batch, self._topic, partial(buffered_size, 0))
+        while first < len(batch):
+            end = source.end_within(
+                first, self._batch_bytes - self._records.size, is_alone=not self._records.size
+            )
+            self._records.extend(source, first, end)
+            if (first := end) < len(batch):
+                await self.submit()
+
+    async def submit(self) -> None:
+        """Submit the collected records, if there are any."""
+        records, self._records = self._records, TargetColumns()
+        if records.size:
+            headers = records.headers if any(records.headers) else ()
+            delay_ms = 1 if records.has_delays else 0  # any delay marks the batch
+            columns = Columns(
+                records.values, records.keys, records.timestamps_ms, records.size, headers, delay_ms
+            )
+            await self._intake.submit_batch(self._topic, self._partition, columns, records.largest)
+
+
+def _without(batch: RecordBatch, offsets: set[int]) -> Iterator[RecordBatch]:
+    """Yield the parts of a batch that remain without the records at these offsets."""
+    first = batch.first
+    for at, offset in enumerate(batch.offsets if offsets else (), batch.first):
+        if offset in offsets:
+            if first < at:
+                yield replace(batch, first=first, last=at)
+            first = at + 1
+    if first < batch.last:
+        yield batch if first == batch.first else replace(batch, first=first)
+
+
+def _stored_overhead_bytes(headers: Headers) -> int:
+    return _OVERHEAD_BYTES * (1 + len(headers))
 
 
 def _config_of(topic: entry_pb2.TopicState) -> dict[str, Any]:

@@ -4,28 +4,36 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from operator import itemgetter
 from typing import Final
 
 from quorumlog.client.admin.describe import Topic
 from quorumlog.client.aio import AsyncClient, connection_of
-from quorumlog.client.base.errors import DeletesMissed, GuardFailed, OffsetOutOfRange, UnknownGroup
-from quorumlog.client.base.records import Record
+from quorumlog.client.base.errors import (
+    DeletesMissed,
+    GuardFailed,
+    OffsetOutOfRange,
+    QuorumlogError,
+    UnknownGroup,
+)
+from quorumlog.client.base.records import RecordBatch
 from quorumlog.client.base.topic_partition import TopicPartition
-from quorumlog.client.consumer.consumer import AsyncConsumer
+from quorumlog.client.consumer.consumer import WAIT_MS, AsyncConsumer
 from quorumlog.client.consumer.cursor import Cursor
 from quorumlog.client.consumer.history import Mark, diverged
 from quorumlog.client.producer.options import CODECS
 from quorumlog.client.transaction.content import Placed
 from quorumlog.client.transaction.transactor import Conditions, Transactor
+from quorumlog.copying.columns import SourceColumns, TargetColumns
 from quorumlog.copying.ledger import GAPS, OTHER_NAME, POSITIONS, Checkpoint, CopyRefused, Ledger, Position
 from quorumlog.proto import batch, batch_pb2, entry_pb2, service_pb2
-from quorumlog.proto.delays import in_copy
+from quorumlog.proto.delays import Headers
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, MIB, TRANSACTION_BATCHES_MAX
 from quorumlog.proto.token import raft_index_in
 
 LOOK_S: Final = 5.0  # between checks for new partitions in the source
-_RECORDS_AT_ONCE: Final = 10_000
+_STEPS_AT_ONCE: Final = 16  # between two checks of the source; the last of them is partly filled
 _CLUSTER_ID_WAIT_MS: Final = 10_000  # a new cluster has its id moments after its first election
 # Not `max_record_bytes`: it may be lower than the size of older records. Only Kafka clients set `kafka_*`.
 _SETTINGS: Final = [
@@ -43,37 +51,36 @@ _OVERHEAD_BYTES: Final = 16  # of a record or a header in a body
 class Step:
     """The records that `quorumlog copy` writes in one transaction, and the offsets at which to resume."""
 
-    def __init__(self, before: Mapping[int, Position], began: Mapping[int, int], new_name: str) -> None:
+    def __init__(self, before: Mapping[int, Position], began: Mapping[int, int]) -> None:
         self.after: dict[int, Position] = {}
         self.count = 0
         self._before = before
         self._began = began
-        self._new_name = new_name
-        self._has_delays = False
         self._passed: dict[int, Checkpoint] = {}
         self._size = 0
-        self._records: dict[int, list[batch.Record]] = {}
-        self._last: dict[int, Record] = {}
+        self._records: dict[int, TargetColumns] = {}
+        self._last: dict[int, tuple[RecordBatch, int]] = {}  # a batch, and the end of its added records
         self._gaps: dict[int, list[Position]] = {}
 
-    def add(self, record: Record) -> bool:
-        """Add a source record to the transaction, or return False if the transaction is full."""
-        delayed = in_copy(record.headers, record.topic, self._new_name) if record.headers else None
-        self._has_delays |= delayed is not None
-        copy = batch.Record(record.value, record.key, delayed or record.headers, record.timestamp_ms)
-        size = self._size + copy.size + _OVERHEAD_BYTES * (1 + len(copy.headers))
-        if self.count and (size > STEP_BYTES or len(self.after) >= _PARTITIONS_MAX):
-            return False
-        number = record.partition
-        position = self.after.get(number) or self._before.get(number, Position())
-        if record.offset != position.source:
-            self._gaps.setdefault(number, []).append(Position(record.offset, position.target))
-        self._records.setdefault(number, []).append(copy)
-        self.after[number] = Position(record.offset + 1, position.target + 1)
-        self._last[number] = record
-        self._size = size
-        self.count += 1
-        return True
+    def add(self, source: RecordBatch, columns: SourceColumns, first: int) -> int:
+        """Add as many of a batch's records as fit, from position `first` on. Return where they end."""
+        end = columns.end_within(first, STEP_BYTES - self._size, is_alone=not self.count)
+        if end == first or len(self.after) >= _PARTITIONS_MAX:
+            return first
+        number, offsets = source.partition, source.offsets[first:end]
+        expected, target = self.after.get(number) or self._before.get(number, Position())
+        if offsets[-1] - expected >= len(offsets):
+            for at, offset in enumerate(offsets, target):
+                if offset != expected:
+                    self._gaps.setdefault(number, []).append(Position(offset, at))
+                expected = offset + 1
+        if number not in self._records:
+            self._records[number] = TargetColumns()
+        self._size += self._records[number].extend(columns, first, end)
+        self.after[number] = Position(offsets[-1] + 1, target + len(offsets))
+        self._last[number] = source, end
+        self.count += len(offsets)
+        return end
 
     def pass_gap(self, number: int, checkpoint: Checkpoint) -> None:
         """Renew the checkpoint of a partition that has no new record."""
@@ -84,14 +91,12 @@ class Step:
         """The checkpoints of the partitions in `after`."""
         last = self._last.items()
         return self._passed | {
-            number: Checkpoint(Mark.after(each), self._began[number]) for number, each in last
+            number: Checkpoint(_mark_at(*each), self._began[number]) for number, each in last
         }
 
     def batches(self, ledger: Ledger, codec: batch_pb2.Codec, now_ms: int) -> list[Placed]:
         """Encode the copied records for the target topic, and their checkpoints for the checkpoint topic."""
         placed = [_placed(ledger.copy.name, number, each, codec) for number, each in self._records.items()]
-        for each in placed if self._has_delays else ():
-            each.header.contents = batch_pb2.DELAYED_JOBS
         positions = {number: [position] for number, position in self.after.items()}
         checkpoints = self.checkpoints
         for kind, entries in ((POSITIONS, positions), (GAPS, self._gaps)):
@@ -100,7 +105,8 @@ class Step:
                 for number, each in entries.items()
             ]
             if records:
-                placed.append(_placed(ledger.name, kind, records, batch_pb2.CODEC_NONE))
+                header, body = batch.encode_batch(records, max_record_bytes=BATCH_BYTES_MAX)
+                placed.append(Placed(ledger.name, kind, header, body, ()))
         return placed
 
     def guards(self, ledger: Ledger) -> list[service_pb2.TransactGuard]:
@@ -113,9 +119,21 @@ class Step:
         return guards
 
 
-def _placed(topic: str, partition: int, records: Sequence[batch.Record], codec: batch_pb2.Codec) -> Placed:
-    # The source's producers may have raised their `max_record_size`.
-    header, body = batch.encode_batch(records, codec, max_record_bytes=BATCH_BYTES_MAX)
+def _overhead_bytes(headers: Headers) -> int:
+    return _OVERHEAD_BYTES * (1 + len(headers))
+
+
+def _mark_at(source: RecordBatch, end: int) -> Mark:
+    """Return the mark after the first `end` records of a batch."""
+    (last,) = replace(source, first=source.first + end - 1, last=source.first + end).records()
+    return Mark.after(last)
+
+
+def _placed(topic: str, partition: int, records: TargetColumns, codec: batch_pb2.Codec) -> Placed:
+    headers = dict(filter(itemgetter(1), enumerate(records.headers))) if any(records.headers) else {}
+    header, body = batch.encode_columns(records.values, records.keys, records.timestamps_ms, headers, codec)
+    if records.has_delays:
+        header.contents = batch_pb2.DELAYED_JOBS
     return Placed(topic, partition, header, body, ())
 
 
@@ -228,7 +246,7 @@ class Copier:
             look_s = time.monotonic() + LOOK_S
             while not consumer.finished:
                 try:
-                    await self._write(await consumer.getmany(max_records=_RECORDS_AT_ONCE), ledger)
+                    await self._copy_fetched(consumer, ledger)
                 except OffsetOutOfRange as error:
                     await self._skip_gap(consumer, topic, error)
                 except DeletesMissed as error:
@@ -261,7 +279,7 @@ class Copier:
 
     async def _pass_gaps(self, consumer: AsyncConsumer, topic: Topic, ledger: Ledger) -> None:
         """Note removed tombstones after the last copied records, or the next run would report them."""
-        step = Step(self.positions, self._began, self._plan.new_name)
+        step = Step(self.positions, self._began)
         for number, checkpoint in ledger.checkpoints.items():
             resumes_at = max(checkpoint.mark.offset, checkpoint.read_until)
             if resumes_at < _cursor(consumer, topic, number).needs_began_until:
@@ -289,12 +307,22 @@ class Copier:
             await consumer.seek(topic.name, number, max(offset, partition.start_offset))
             _cursor(consumer, topic, number).began = self._began[number]
 
-    async def _write(self, records: Sequence[Record], ledger: Ledger) -> None:
-        step = Step(self.positions, self._began, self._plan.new_name)
-        for record in records:
-            while not step.add(record):
+    async def _copy_fetched(self, consumer: AsyncConsumer, ledger: Ledger) -> None:
+        """Wait briefly for records, and copy some that have arrived. Each that it takes is committed."""
+        step, step_count = Step(self.positions, self._began), 1
+        while step_count < _STEPS_AT_ONCE:
+            try:
+                source = await consumer.getbatch(0 if step.count else WAIT_MS, merged=True)
+            except QuorumlogError:
+                if step.count:  # the caller may continue after the error, from the consumer's position
+                    await self._commit(step, ledger)
+                raise
+            if source is None:
+                break
+            columns, first = SourceColumns(source, self._plan.new_name, _overhead_bytes), 0
+            while (first := step.add(source, columns, first)) < len(source):
                 await self._commit(step, ledger)
-                step = Step(self.positions, self._began, self._plan.new_name)
+                step, step_count = Step(self.positions, self._began), step_count + 1
         if step.count:
             await self._commit(step, ledger)
 

@@ -68,12 +68,14 @@ class Waiter(Protocol):
 
 
 class Columns(NamedTuple):
-    """Records for one partition, without their headers."""
+    """Records for one partition."""
 
     values: Sequence[bytes | None]
     keys: list[bytes | None]
     timestamps_ms: list[int]
     size: int  # bytes counted against the buffer
+    headers: Sequence[Headers] = ()  # an item for each record, or none
+    delay_ms: int = 0  # see Batch.delay_ms
 
 
 class Batch:
@@ -195,9 +197,10 @@ class Batch:
     def of_columns(
         cls, topic: str, partition: int, deadline_s: float, codec: batch_pb2.Codec, columns: Columns
     ) -> Batch:
-        """Build a complete batch from records that have no headers."""
+        """Build a complete batch from columns of records."""
         batch = cls(topic, partition, deadline_s, codec)
-        batch.extend(columns, ())
+        batch.extend(columns)
+        batch.delay_ms = columns.delay_ms
         return batch
 
     @property
@@ -251,13 +254,13 @@ class Batch:
         self.free_bytes -= size + self.trace_bytes
         return position
 
-    def extend(self, columns: Columns, headers: Sequence[Headers]) -> None:
-        """Add records. `headers` has an item for each, or none."""
+    def extend(self, columns: Columns) -> None:
+        """Add records."""
         assert self._header is None
         self._values.extend(columns.values)  # type: ignore[attr-defined] # as in add()
         self._keys += columns.keys
         self._timestamps += columns.timestamps_ms
-        self._headers.update((at, pairs) for at, pairs in enumerate(headers, self.count) if pairs)
+        self._headers.update((at, pairs) for at, pairs in enumerate(columns.headers, self.count) if pairs)
         self.count += len(columns.values)
         self.size += columns.size
         self.free_bytes -= columns.size + len(columns.values) * self.trace_bytes

@@ -120,11 +120,8 @@ class BulkIntake:
 
         The CLI calls it, so it knows no serializer or custom partitioner. Raises RecordTooLarge.
         """
-        count = await self._partitions.count(topic, self._intake.deadline(time.monotonic()))
         sizes = [len(value or b"") + len(key or b"") for value, key in zip(values, keys, strict=True)]
-        if (largest := max(sizes)) > self._options.max_record_size:
-            raise RecordTooLarge(f"expected at most {self._options.max_record_size} bytes, got {largest}")
-        self._connection.topics.check_record(topic, largest)
+        count = await self._checked_count(topic, max(sizes))
         chosen = self._partitions.choose(topic, None, partition, count)
         by_partition: dict[int, Sequence[int]] = {chosen: range(len(values))}
         if partition is None and count > 1:
@@ -139,6 +136,19 @@ class BulkIntake:
                 pieces.append((number, columns))
         batches = await self._add_columns(topic, count, pieces, is_pinned=partition is not None)
         return [BatchDelivery(batch) for batch in batches]
+
+    async def submit_batch(self, topic: str, partition: int, columns: Columns, largest: int) -> None:
+        """Buffer records as one batch for this partition. `largest` is the size of the largest record."""
+        count = await self._checked_count(topic, largest)
+        await self._add_columns(topic, count, [(partition, columns)], is_pinned=True)
+
+    async def _checked_count(self, topic: str, largest: int) -> PartitionCount:
+        """Return a topic's partition count. Raises RecordTooLarge if it takes no record of that size."""
+        count = await self._partitions.count(topic, self._intake.deadline(time.monotonic()))
+        if largest > self._options.max_record_size:
+            raise RecordTooLarge(f"expected at most {self._options.max_record_size} bytes, got {largest}")
+        self._connection.topics.check_record(topic, largest)
+        return count
 
     def frame_write(self, topic: str, accepted: list[Delivery] | None) -> FrameWrite:
         """Begin a call of send_frame()."""

@@ -66,5 +66,6 @@ class Splitter:
             [keys[at] for at in positions],
             [stamps[at] for at in positions],
             size,
+            [headers[at] for at in positions] if self._has_headers else (),
         )
-        run.batch.extend(columns, [headers[at] for at in positions] if self._has_headers else ())
+        run.batch.extend(columns)

@@ -412,6 +412,31 @@ async def test_an_interrupted_restore_of_a_topic_goes_on(
         await restorer.restore(backup, target, "orders", "narrow", resumes=True)
 
 
+async def test_a_restored_topic_keeps_its_records_across_regrouped_batches(
+    log: AsyncEmbeddedLog, target: DirectoryTarget
+) -> None:
+    await log.create_topic("orders", 2)
+    records = [
+        ProducerRecord(
+            None if n % 5 == 0 else bytes(n % 3 * 30_000),
+            None if n % 4 == 0 else b"k" * (n % 3),
+            [("n", b"%d" % n), ("n", b"")] if n % 7 == 0 else [],
+            n % 2,
+            1_000 - n,
+        )
+        for n in range(300)
+    ]
+    async with log.producer(max_batch_size=400_000) as producer:
+        await producer.send_records("orders", records)
+    backup = await back_up(log, target)
+    assert await TopicRestorer(log, silent).restore(backup, target, "orders", "again", resumes=False) == 300
+    found = await content(log)
+    before, after = (
+        {at[1:]: each[:4] for at, each in found.items() if at[0] == name} for name in ("orders", "again")
+    )
+    assert after == before
+
+
 async def test_what_was_trimmed_does_not_come_back(log: AsyncEmbeddedLog, target: DirectoryTarget) -> None:
     """A batch is read as a whole, but a topic may begin within one."""
     await log.create_topic("orders", max_record_bytes=0)
