@@ -26,6 +26,7 @@ from bench.cases import (
     groups,
     growth,
     grpc_streams,
+    handlers,
     idle_objects,
     joining,
     kafka,
@@ -54,7 +55,9 @@ from bench.cases import (
     table_loads,
     tables,
     tails,
+    topic_copies,
     tracing,
+    unkeyed_streams,
     writes,
 )
 from bench.cases.archive import beside_load, many_files, reading, size
@@ -138,6 +141,7 @@ CASES = (
     Case(table_loads.LOADS, table_loads.loads, timeout_s=900),
     Case((table_loads.GET,), table_loads.linearizable_get),
     Case(key_streams.NAMES, key_streams.measured, timeout_s=900),
+    Case(unkeyed_streams.NAMES, unkeyed_streams.measured, timeout_s=400),
     Case(("consume-tail",), consume.tail, repeat_factor=2),
     Case(("consume-tail-100",), processes.tails),
     Case(("group-join-1", "group-join-10", "group-join-100"), groups.joins),
@@ -146,6 +150,7 @@ CASES = (
     Case(("group-commit-100",), groups.commits),
     Case(("group-idle-1000",), groups.idle, timeout_s=400),
     Case(("processor",), groups.processing),
+    Case(handlers.NAMES, handlers.measured),
     Case(("queue-jobs",), queues.jobs, timeout_s=300),
     Case(("bystander-tiny-records",), bystanders.tiny_records),
     Case(("bystander-many-partitions",), bystanders.many_partitions),
@@ -177,6 +182,7 @@ CASES = (
     Case(
         ("backup-topics", "backup-topics-verify", "backup-topics-restore"), backups.many_topics, timeout_s=900
     ),
+    Case(topic_copies.NAMES, topic_copies.measured, timeout_s=900),
     Case(("redact-topics",), backups.redaction, timeout_s=900),
     Case(("join", "join-far"), joining.joins, timeout_s=7200),
     Case(("catch-up-far",), joining.voter_far, timeout_s=900),

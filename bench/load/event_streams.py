@@ -4,6 +4,8 @@ JOB      {"job": "follow", "address", "topic", "streams", "keyed"}: it is ready 
 order    {"count"}: the records that are written, each as `record_of` returns it
 answer   "times_s": from the planned sending to each delivery
 
+JOB      {"job": "subscribe", ...}: the same for a NATS server, where "topic" is a subject
+
 JOB      {"job": "bystander", "addresses", "topic"}: awaits one write at a time
 order    {"seconds"}
 answer   "times_s": of each write
@@ -30,6 +32,7 @@ from quorumlog.client import AsyncClient
 from quorumlog.proto.grpc_names import split_address
 
 _VALUE: Final = re.compile(rb'"value":"(\d+) ([\d.]+) ')
+_PAYLOAD: Final = re.compile(rb"\n(\d+) ([\d.]+) ")  # of a NATS message
 _CHUNK_HEAD: Final = re.compile(rb"\r\n[0-9a-f]+\r\n")  # it can be in the middle of an event
 _VALUE_BYTES: Final = 100
 _OPENED_AT_ONCE: Final = 50  # the HTTP port takes 128 connections that have no request in flight
@@ -58,15 +61,32 @@ class Stream(asyncio.Protocol):
         now_s = time.perf_counter()
         if not self.status.done():
             self.status.set_result(data.partition(b"\r\n")[0])
-        events, _, self._rest = _CHUNK_HEAD.sub(b"", self._rest + data).rpartition(b"\n\n")
-        for number, due_s in _VALUE.findall(events):
+        for number, due_s in self._records_in(self._rest + data):
             self.numbers.append(int(number))
             self.ages_s.append(now_s - float(due_s))
+
+    def _records_in(self, data: bytes) -> list[tuple[bytes, bytes]]:
+        events, _, self._rest = _CHUNK_HEAD.sub(b"", data).rpartition(b"\n\n")
+        return _VALUE.findall(events)
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.has_ended = True
         if not self.status.done():
             self.status.set_result(b"")
+
+
+class Subscription(Stream):
+    """One NATS subscription. Its `status` is the server's response to a PING after the SUB."""
+
+    def data_received(self, data: bytes) -> None:
+        if self.status.done():
+            super().data_received(data)
+        elif b"PONG" in data:
+            self.status.set_result(b"PONG")
+
+    def _records_in(self, data: bytes) -> list[tuple[bytes, bytes]]:
+        messages, _, self._rest = data.rpartition(b"x\r\n")
+        return _PAYLOAD.findall(messages)
 
 
 def wrong_streams(streams: Sequence[Stream], count: int, *, keyed: bool) -> list[int]:
@@ -78,8 +98,13 @@ def wrong_streams(streams: Sequence[Stream], count: int, *, keyed: bool) -> list
 
 async def _open(job: dict[str, Any], number: int, stack: ExitStack) -> Stream:
     host, port = split_address(job["address"])
-    transport, stream = await asyncio.get_running_loop().create_connection(Stream, host, port)
+    kind = Subscription if job["job"] == "subscribe" else Stream
+    transport, stream = await asyncio.get_running_loop().create_connection(kind, host, port)
     stack.callback(transport.close)
+    if kind is Subscription:
+        transport.write(f'CONNECT {{"verbose":false}}\r\nSUB {job["topic"]} 1\r\nPING\r\n'.encode())
+        assert await stream.status, f"subscription {number} was refused"
+        return stream
     target = f"/v1/topics/{job['topic']}/records?from_end=true" + (f"&key={number}" if job["keyed"] else "")
     head = f"GET {target} HTTP/1.1\r\nHost: {job['address']}\r\nAccept: text/event-stream\r\n\r\n"
     transport.write(head.encode())
@@ -130,4 +155,5 @@ async def _bystander(job: dict[str, Any]) -> AsyncIterator[Work]:
 
 if __name__ == "__main__":
     _job = json.loads(sys.argv[1])
-    uvloop.run(serve({"follow": _following, "bystander": _bystander}[_job["job"]](_job)))
+    _jobs = {"follow": _following, "subscribe": _following, "bystander": _bystander}
+    uvloop.run(serve(_jobs[_job["job"]](_job)))
