@@ -53,7 +53,7 @@ async def produce(run: Run) -> Sequence[Result]:
                 return sample
 
             for case, (file, options, kcat_file, kcat_options) in _INPUTS.items():
-                mine = [*_CLI, "produce", "-s", servers, "-i", directory / file, *options]
+                mine = [*_CLI, "produce", "-s", servers, "-i", str(directory / file), *options]
                 kcat = ["kcat", "-P", "-b", config["bootstrap.servers"], *kcat_options]
                 kcat += ["-l", directory / kcat_file, "-t"]
                 series = await run.in_turn({ours.name: partial(once, mine), "kcat": partial(once, kcat)})

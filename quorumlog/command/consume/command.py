@@ -21,6 +21,7 @@ from quorumlog.command.shell.parser import Options, command
 if TYPE_CHECKING:
     from quorumlog.client.aio import AsyncClient
     from quorumlog.client.base.records import RecordBatch
+    from quorumlog.client.consumer.consumer import AsyncConsumer
     from quorumlog.client.consumer.starts import Start
 
 _TAIL_COUNT = 10  # as tail(1)
@@ -272,7 +273,7 @@ async def _print(
         return 0
     async with client_of(options) as client:
         topics = await _matching(client, options.topics) if options.regex else options.topics
-        consumer_of = partial(
+        consumer_of: Callable[..., AsyncConsumer] = partial(  # type: ignore[assignment] # an overload
             client.consumer,
             *topics,
             partitions=options.partition or None,

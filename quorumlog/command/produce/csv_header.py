@@ -16,6 +16,9 @@ SKIP_ADVICE: Final = "if there are lines above the header, skip them with --skip
 
 _QUOTED: Final = re.compile(rf'(?<![^{DELIMITERS} ])"(?:[^"]++|"")*+"?')
 _COMMENT: Final = re.compile(r"(#|//|--)\s|##")  # but `#` and `#id` are usual names of a column
+_NUMBER: Final = re.compile(r"-?\d[\d.,]*")
+_NO_NUMBER: Final = re.compile(r"[-.? ]*|#?n/?a|nan|null|none|unknown|\\N", re.IGNORECASE)
+_TYPED_ROWS: Final = 3  # so many numbers show that a column is numeric
 
 
 class Header:
@@ -71,6 +74,10 @@ class Header:
         misfits = [len(fields) for _, fields in sample if fields and not self.fits(fields)]
         if 2 * len(misfits) > len(sample) and (len(misfits) > 1 or misfits[0] > len(self.names)):
             return f"it has {len(self.names)} columns, but rows below it have {misfits[-1]}"
+        if len(sample) > _TYPED_ROWS and not re.search(r"\d", lines[0]):
+            for name, *cells in zip(*(fields for _, fields in sample), strict=False):
+                if not _NO_NUMBER.fullmatch(name) and all(map(_NUMBER.fullmatch, cells)):
+                    return f"the next row, {lines[0][:40]!r}, has names or units above a column of numbers"
         for at, (line, fields) in enumerate(sample[:-1]):
             delimiter, width = shape = widths(line)[0]
             is_other = width > 1 and shape != widths(self.line)[0] and not self.fits(fields)

@@ -118,7 +118,8 @@ class JsonLines(LineFormat):
         try:
             given = loads(line)
         except ValueError as error:
-            raise ValueError(f"{error}{'' if b'{' in line else '; for CSV, pass -f csv'}") from None
+            is_row = not self._has_records and re.match(rb"[^{]*[,;\t|]", line)
+            raise ValueError(f"{error}; for CSV, pass -f csv" if is_row else str(error)) from None
         if self._key_field is None:
             record = _json_record(given, self._warnings)
         elif isinstance(given, dict):

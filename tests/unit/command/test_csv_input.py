@@ -157,6 +157,7 @@ def test_lines_above_the_header_stop_the_file_unless_they_are_skipped(above, del
 
 def test_a_header_that_looks_like_a_title_can_be_confirmed():
     assert table("# of items,b\n1,2\n", "--skip-lines 0").rows == [{"# of items": "1", "b": "2"}]
+    assert len(table("item,count\na,n/a\nb,1\nc,2\nd,3\n").rows) == 4
     assert table("#,b\n1,2\n").rows == [{"#": "1", "b": "2"}]
     assert table(",b\n0,2\n").rows == [{"": "0", "b": "2"}], "the index of pandas"
 
@@ -166,6 +167,7 @@ def test_a_header_that_looks_like_a_title_can_be_confirmed():
     [
         ("a,b;c\n", "choose it with -D"),
         ("a,a\n", "several columns"),
+        ("Stock,March\nitem,count\na,1\nb,2\nc,3\n", "names or units above a column of numbers"),
         ("Stock,,4 March\nitem,count,price\ntea,3,1\n", "a column with values has no name"),
         ('a,"b\n1,2\n', "header row: a quote is not closed"),
         ('a,"b\n1,2"\n3,4\n', "header row: a quote joins 2 lines"),
