@@ -42,11 +42,9 @@ async def measured(run: Run) -> Sequence[Result]:
 
 async def _round(ours: Ours, count: int, directory: Path, series: dict[str, Series]) -> None:
     topic, servers = await _filled(ours, count), ",".join(await ours.addresses())
-    # The first backup also waits for the nodes to move the records out of their logs.
-    await asyncio.to_thread(timed_command, ["backup", "create", directory / "first", "--servers", servers])
     commands: dict[str, list[str | Path]] = {
-        "backup": ["backup", "create", directory / "second"],
-        "restore": ["restore", directory / "second", "--topic", topic, "--as", "restore"],
+        "backup": ["backup", "create", directory],
+        "restore": ["restore", directory, "--topic", topic, "--as", "restore"],
         "copy": ["copy", servers, topic, "--as", "copy"],
     }
     for name, words in commands.items():
