@@ -61,9 +61,7 @@ STEPS |= {
 }
 STEPS |= {"back_up": 1.5, "change_secret": 1, "restart": 1, "crash": 2, "break_files": 3}
 STEPS_PER_RUN = 40
-APART_S = (
-    0.002  # between writes: archives and backups know the order across partitions only by the millisecond
-)
+APART_S = 0.002  # between writes: a backup knows the order across partitions only by the millisecond
 KIB = 1024
 
 

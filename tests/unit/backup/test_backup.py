@@ -26,6 +26,7 @@ from quorumlog.backup.target import DirectoryTarget, open_target
 from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.client import AsyncClient, DirectoryRefused, InvalidRequest, ProducerRecord
 from quorumlog.embedded import AsyncEmbeddedLog
+from quorumlog.node.machine.archive.archives import Archives
 from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.node.machine.settings import Settings
 from quorumlog.proto.entry_pb2 import LOG_REPLAY_BYTES, LOG_RETENTION_AGE_MS, StateSnapshot
@@ -523,4 +524,5 @@ async def test_a_restore_raises_the_feature_level_as_an_upgrade_does(log, target
         upgraded.one(rise(state.feature_level))
         assert {each.limit: each.value for each in state.log_limits} == upgraded.machine.log_limits
         with_hooks = [type(part) for part in upgraded.machine.parts if "raise_level" in vars(type(part))]
-    assert with_hooks == [Settings], "the restore must repeat what each part does at an upgrade"
+    # That of Archives only outdates key indexes, and a restored directory has none.
+    assert {*with_hooks} == {Settings, Archives}, "the restore must repeat what each part does at an upgrade"

@@ -11,8 +11,11 @@ from quorumlog.client import GuardFailed, ProducerRecord
 from quorumlog.embedded import open_async
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.keys import file_store, hashing, indexes, scanning, topic_index, upkeep
+from quorumlog.node.reading.batch_loader import BatchLoader
 from quorumlog.node.reading.selection import Isolation
+from quorumlog.node.service import key_search
 from quorumlog.node.service.key_search import records_of_key
+from quorumlog.raft.cluster_clock import ClusterClock
 from quorumlog.storage.keys.key_file import KeyFile
 from tests.explore.model.kafka import add_partitions, end_transaction, send_as_kafka
 from tests.support.waiting import until
@@ -219,3 +222,18 @@ async def test_a_follower_sleeps_behind_an_open_transaction_while_the_index_is_n
                 assert look.call_count == 1
                 await end_transaction(log, "x", "commit")
                 assert (await reading).value == b"held"
+
+
+async def test_records_of_one_millisecond_keep_their_order_in_merged_batches(tmp_path, monkeypatch):
+    monkeypatch.setattr(ClusterClock, "entry_ms", lambda _: 1_800_000_000_000)
+    partitions = [0, 1, 1, 0, 0, 1] * 8
+    async with opened(tmp_path) as log:
+        await log.create_topic("t", 2)
+        for number, partition in enumerate(partitions):
+            await log.append("t", b"%d" % number, b"k7", partition=partition)
+        monkeypatch.setattr(
+            key_search, "_INTERLEAVED_MAX", 100
+        )  # enough batches to be merged as they are read
+        with patch.object(BatchLoader, "merged", autospec=True, side_effect=BatchLoader.merged) as merged:
+            assert await numbers(log) == list(range(len(partitions)))
+        assert merged.call_count > 2  # the scan has one for each partition
