@@ -70,13 +70,24 @@ def test_a_stream_continues_across_added_partitions(log):
     assert events(log, b"ada") == [2, 3, 4, 5]
 
 
-@pytest.mark.parametrize("redacted", [(1,), (2,), (1, 2)])
-def test_a_redaction_removes_only_its_event(log, redacted):
-    offsets = add(log, b"ada", 0, 1, 2)
-    for each in redacted:
-        log.redact("ledger", 0, offsets[each])
-    append(log, b"ada", 3, load(log, b"ada")[1])
-    assert events(log, b"ada") == [each for each in range(4) if each not in redacted]
+def test_a_trim_of_one_of_an_entitys_partitions_is_an_error(log):
+    for partitions in range(2, 12):
+        append(log, b"ada", partitions, load(log, b"ada")[1])
+        log.add_partitions("ledger", partitions, force=True)
+    first, *later, last = [each.partition for each in log.read_key("ledger", b"ada")]
+    between = min(set(later) - {first, last})
+    log.trim_topic("ledger", "latest", partition=between)
+    with pytest.raises(LookupError, match="were deleted"):
+        load(log, b"ada")
+
+
+def test_a_redacted_event_is_an_error_unless_it_was_the_newest(log):
+    offsets = add(log, b"ada", 0, 1, 2, 3)
+    log.redact("ledger", 0, offsets[3])
+    assert events(log, b"ada") == [0, 1, 2]
+    log.redact("ledger", 0, offsets[1])
+    with pytest.raises(LookupError, match="were deleted"):
+        load(log, b"ada")
 
 
 def test_an_erased_entity_is_new(log):
@@ -112,13 +123,11 @@ def test_a_redaction_does_not_hide_a_trimmed_event(log, order):
         load(log, b"ada")
 
 
-def test_a_redacted_snapshot_needs_the_events_that_it_has_replaced(log):
+def test_a_redacted_snapshot_is_an_error(log):
     add(log, b"ada", 50, -20)
     (snapshot,) = add(log, b"ada", 30, is_snapshot=True)
     add(log, b"ada", 5)
     log.redact("ledger", 0, snapshot)
-    assert events(log, b"ada") == [50, -20, 5]
-    log.trim_topic("ledger", snapshot)
     with pytest.raises(LookupError, match="were deleted"):
         load(log, b"ada")
 
