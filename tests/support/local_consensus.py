@@ -197,12 +197,6 @@ class LocalConsensus:
         """See Consensus."""
         return True
 
-    def queue_head(self) -> list[Proposal]:
-        return [proposal for proposal, _ in self._waiting]
-
-    def entries_after(self, index: int) -> list[Frame | None]:
-        return [self.log.read(each) for each in range(index + 1, self.log.last_index + 1)]
-
     def begin(self, proposal: Proposal, timeout_s: float) -> asyncio.Future[Committed]:
         """See Consensus."""
         if self._stopping:

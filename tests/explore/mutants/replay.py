@@ -40,6 +40,7 @@ def _feature_mutants(file: Path) -> Iterator[Mutant]:
             if "feature" in text.lower() and text != "self._level.has(feature)":
                 feature = ast.unparse(call.args[0] if call.func.attr == "has" else call.func.value)
                 name = f"{function}-{feature.removeprefix('Feature.').partition('[')[0]}"
+                name += "-before" * text.endswith(".is_in(before)")
                 for after, when in (("True", "always"), ("False", "never")):
                     yield Mutant(f"{name}-{when}", path, function, text, after, _MACHINE, unseen=_UNSEEN)
 

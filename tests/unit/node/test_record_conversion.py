@@ -50,7 +50,7 @@ async def test_an_undecodable_batch_ends_a_page_and_then_names_the_next_offset()
             await unpacker.fill(Page(0, range(2, 4), 10, 1_000, ConsumeRecordsResponse()), [bad])
     refused = raised.value.refused
     assert refused.reason is Reason.DATA_DAMAGED
-    assert dict(refused.metadata) == {"base_offset": "2", "next_offset": "4"}
+    assert dict(refused.metadata) == {"partition": "0", "base_offset": "2", "next_offset": "4"}
 
 
 async def test_equal_small_reads_are_converted_once_until_the_log_changes(start_node):

@@ -102,7 +102,7 @@ async def test_a_full_write_queue_sheds_a_call_and_delays_a_records_stream(node,
             monkeypatch.undo()
             raise Busy("full")
 
-        monkeypatch.setattr(node.engine, "propose", refuse)
+        monkeypatch.setattr(node.engine, "begin", refuse)
 
     records = records_pb2_grpc.RecordsStub(node.channel)
     request = records_pb2.ProduceRecordsRequest(topic="orders", records=[{"value": b"a"}])
