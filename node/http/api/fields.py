@@ -58,7 +58,7 @@ RECORD: Final[Fields] = {
     "headers": HEADER,
     "timestamp_ms": INT64,
 }
-READ_RECORD: Final[Fields] = {**RECORD}  # as a read has returned it; only its position is used
+READ_RECORD: Final[Fields] = {**RECORD}  # as a read has returned it; only its position and key are used
 CONDITIONAL: Final[Fields] = {"records": RECORD, "if_unchanged": Object(READ_RECORD)}
 PRODUCE_BODY: Final[Fields] = {
     "records": RECORD,

@@ -102,7 +102,7 @@ class _Body:
         if fields is PRODUCE_BODY and seen.isdisjoint(("records", "conditional")):
             raise invalid("records", "this field is required")
         if fields is READ_RECORD:
-            for name in seen.difference(POSITION):  # they would count towards the request's size
+            for name in seen.difference(POSITION, ["key"]):  # they would count towards the request's size
                 message.ClearField(name)
         if fields is RECORD and not seen.isdisjoint(POSITION):
             _drop_position(message, seen, path)

@@ -32,6 +32,8 @@ async def condition_of(topic: Topic, conditional: ConditionalRecords, permit: Pe
     newest = NewestRecord()
     if conditional.HasField("if_unchanged"):
         read = conditional.if_unchanged
+        if read.HasField("key") and read.key != key:  # GUARD_FAILED would make the caller retry for ever
+            raise Refusal(Reason.BAD_REQUEST, "conditional.if_unchanged: it has another key than the records")
         newest = NewestRecord(
             partition=read.partition, offset=read.offset, append_time_ms=read.append_time_ms
         )

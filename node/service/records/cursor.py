@@ -23,7 +23,7 @@ from typing import Final
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.session_tokens import check_cluster_id
-from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC
+from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC, Topics
 from quorumlog.node.reading.freshness import why_no_reads
 from quorumlog.node.service.topic_read import TopicRead
 from quorumlog.proto.checksum import crc32c
@@ -141,6 +141,12 @@ class Cursor:
         """Raise Refusal (BAD_REQUEST) if it has skipped the records of this key, by following another."""
         if self.key not in (None, key):
             raise Refusal(Reason.BAD_REQUEST, "cursor: it follows another key than the request's `key`")
+
+    def check_topic(self, topics: Topics, name: str) -> None:
+        """Raise Refusal (BAD_REQUEST) if it comes from an existing topic with another name."""
+        origin = topics.with_id(self.topic_id)
+        if origin is not None and origin.name != name:
+            raise Refusal(Reason.BAD_REQUEST, "cursor: it is for another topic than the request's")
 
     def check_cluster(self, consensus: Consensus) -> None:
         """Raise Refusal unless it comes from this cluster. Looking the topic up checks `topic_id`."""

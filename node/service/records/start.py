@@ -22,6 +22,7 @@ async def start_read(reads: Reads, request: ConsumeRecordsRequest, call: Call) -
     fetch = _as_fetch(raft_group, request)
     if cursor is not None:
         cursor.check_cluster(raft_group.consensus)
+        cursor.check_topic(raft_group.machine.topics, request.topic)
         # A node that does not know this topic or partition yet catches up.
         fetch.topic_id, fetch.partition = cursor.topic_id, cursor.last_partition
     deadline = deadline_of(call, WAIT_S)

@@ -128,12 +128,14 @@ def request(kind: type[_Message], **given: Any) -> _Message:
     return kind(**checked)
 
 
-def content(name: str, value: object) -> bytes | None:
+def content(name: str, value: object, *, has_serializer: bool = True) -> bytes | None:
     """Return a key or value as bytes, copying it if it is mutable. Raises WrongType."""
     if value is None or type(value) is bytes:
         return value
     if not isinstance(value, bytes | bytearray | memoryview):
         kind = type(value).__name__
+        if not has_serializer:
+            raise WrongType(f"{name}: expected bytes, got {kind}; encode it")
         raise WrongType(f"{name}: expected bytes or None, got {kind}; encode it, or set a {name}_serializer")
     return memoryview(value).tobytes()
 

@@ -72,7 +72,7 @@ class KeyRead(Read):
 
 def checked_key(key: object) -> bytes:
     """Return a key that must be present, as bytes. Raises WrongType."""
-    content = arguments.content("key", key)
+    content = arguments.content("key", key, has_serializer=False)
     if content is None:
         raise WrongType("key: expected a key, got None")
     return content

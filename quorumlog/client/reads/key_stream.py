@@ -16,7 +16,7 @@ from quorumlog.client.connection.link import ResponseStream, lost
 from quorumlog.client.consumer.fetching.attempts import noting_failures
 from quorumlog.client.consumer.fetching.replica_choice import ReplicaChoice
 from quorumlog.client.reads.key_paging import KeyRead
-from quorumlog.client.reads.reader import too_old, unless_undecodable
+from quorumlog.client.reads.reader import too_old, unless_undecodable, why_key_out_of_range
 from quorumlog.proto.records_private_pb2 import ConsumeRecordsResponse
 
 
@@ -73,6 +73,8 @@ async def _open(
                 raise lost(target.address, "the node closed the stream")
     except errors.DataDamaged as error:
         raise unless_undecodable(error, read) from None
+    except errors.OffsetOutOfRange as error:
+        raise why_key_out_of_range(error, read) from None
     connection.record_success(target)
     if not first.in_log_order:
         raise too_old(target)

@@ -117,7 +117,7 @@ async def test_a_read_outlasts_its_timeout_while_the_node_is_indexing(path, monk
     ("options", "error", "message"),
     [
         ({"key": None}, WrongType, "key"),
-        ({"key": "text"}, WrongType, "key"),
+        ({"key": "text"}, WrongType, "key: expected bytes, got str; encode it$"),
         ({"key": bytes(513)}, InvalidRequest, "512"),
         ({"count": 0}, InvalidRequest, "count"),
         ({"cursor": 7}, WrongType, "cursor"),
@@ -130,6 +130,13 @@ async def test_a_read_outlasts_its_timeout_while_the_node_is_indexing(path, monk
 def test_a_read_names_a_wrong_argument(blocking, options, error, message):
     with pytest.raises(error, match=message):
         blocking.read_key(**{"topic": "t", "key": KEY} | options)
+
+
+@pytest.mark.parametrize(("origin", "other"), [("t", "newer"), ("newer", "t")])
+def test_the_cursor_of_another_topic_is_refused(blocking, origin, other):
+    blocking.create_topic("newer", partitions=3)
+    with pytest.raises(InvalidRequest, match="for another topic"):
+        blocking.read_key(other, KEY, cursor=blocking.read_key(origin, KEY).cursor)
 
 
 # Conditional appends.
@@ -320,8 +327,10 @@ async def test_a_consumer_raises_if_unread_records_were_trimmed(log):
         await write(log, [1])
         await log.trim_topic("t", "latest")
         for _ in range(2):
-            with pytest.raises(quorumlog.OffsetOutOfRange):
+            with pytest.raises(quorumlog.OffsetOutOfRange, match="may have been trimmed"):
                 await consumer.getone()
+        with pytest.raises(quorumlog.OffsetOutOfRange, match="may have been trimmed"):
+            await log.read_key("t", KEY, cursor=consumer.cursor)
 
 
 async def test_a_waiting_consumer_survives_a_trim_of_other_keys(log):

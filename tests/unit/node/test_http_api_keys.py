@@ -58,6 +58,10 @@ async def test_an_append_follows_the_record_that_was_read(api, none):
         ({"conditional": []}, "conditional: expected an object"),
         (conditional("v", if_unchanged={}), "conditional.if_unchanged.partition: this field is required"),
         (conditional("v", if_unchanged={"partition": 0}), "conditional.if_unchanged.offset: this field is"),
+        (
+            conditional("v", if_unchanged={"partition": 0, "offset": 0, "key": "alan"}),
+            "conditional.if_unchanged: it has another key",
+        ),
         (conditional("v") | {"records": [{}]}, "records, conditional: "),
         ({"records": [{"key": "ada"}], "if_unchanged": None}, "if_unchanged: unknown field"),
     ],
