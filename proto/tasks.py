@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import enum
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any, TypeAlias, TypeVar
 
 _Result = TypeVar("_Result")
@@ -120,6 +120,17 @@ def supervise(
 def spawn(work: Coroutine[Any, Any, _Result], **options: Any) -> asyncio.Task[_Result]:
     """Start a task whose caller takes the outcome, or on which nothing depends after it has ended."""
     return asyncio.get_running_loop().create_task(work, **options)
+
+
+async def errors_of(work: Sequence[Work]) -> list[BaseException | None]:
+    """Run pieces of work concurrently, and return the error of each, or None. A single one needs no task."""
+    if len(work) != 1:
+        return await asyncio.gather(*work, return_exceptions=True)
+    try:
+        await work[0]
+    except Exception as error:  # noqa: BLE001 - the caller gets it
+        return [error]
+    return [None]
 
 
 async def run_every_step(*steps: Callable[[], Awaitable[object]]) -> None:

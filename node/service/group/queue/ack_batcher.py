@@ -16,7 +16,7 @@ from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.service.group.assignors import PartitionKey
 from quorumlog.proto import entry_pb2
-from quorumlog.proto.tasks import spawn
+from quorumlog.proto.tasks import errors_of, spawn
 from quorumlog.raft.base.errors import OutcomeUnknown
 
 
@@ -96,8 +96,7 @@ class AckBatcher:
         while self._gathered:
             together, self._gathered = self._gathered, {}
             try:
-                proposals = [self._propose(*each) for each in together.items()]
-                await asyncio.gather(*proposals, return_exceptions=True)
+                await errors_of([self._propose(*each) for each in together.items()])
             finally:  # a cancellation may come before a proposal has begun
                 _abandon(together.values())
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Iterable, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.session_tokens import token_at
@@ -22,7 +22,7 @@ from quorumlog.node.service.group.queue.queue_partition import Range
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import HANDLER_TIMEOUT_MS
 from quorumlog.proto.reason import Reason
-from quorumlog.proto.tasks import spawn
+from quorumlog.proto.tasks import Work, errors_of, spawn
 from quorumlog.raft.base.errors import RaftError
 
 _RECORDS_MAX: Final = 100_000  # per message
@@ -157,9 +157,9 @@ class MemberJobs:
     async def _settle(self, settle: service_pb2.MemberSettle) -> None:
         answer = pb.MemberSettled(number=settle.number)
         work = [self._settle_in(each, answer) for each in settle.jobs]
-        results = await asyncio.gather(*work, return_exceptions=True)
+        results = await errors_of(work)
         if settle.hand_out and not any(results):
-            results += await asyncio.gather(self._hand_out(answer), return_exceptions=True)
+            results += await errors_of([self._hand_out(answer)])
         for position, result in enumerate(results):
             if isinstance(result, Refusal) and result.refused.reason in _MOVED:
                 answer.refused.append(position)
@@ -272,9 +272,9 @@ class MemberJobs:
         self._wake()
 
 
-async def _done(work: Iterable[Coroutine[Any, Any, None]]) -> None:
+async def _done(work: Sequence[Work]) -> None:
     """Await all of the work, then raise the first error, if any."""
-    for result in await asyncio.gather(*work, return_exceptions=True):
+    for result in await errors_of(work):
         if isinstance(result, Refusal) and result.refused.reason is Reason.ALREADY_DONE:
             continue  # by another member, or before the last response was lost
         if isinstance(result, BaseException):
