@@ -103,7 +103,7 @@ CASES = (
     Case(("produce-pipelined-100-lz4",), pipelined.small_lz4),
     Case(("produce-pipelined-1k-lz4",), pipelined.large_lz4),
     Case(("plain-submit", "plain-send", "plain-jobs"), plain.cluster),
-    Case(("embedded-submit", "embedded-awaited", "embedded-replay"), plain.embedded),
+    Case(("embedded-submit", "embedded-awaited", "embedded-replay", "embedded-jobs"), plain.embedded),
     Case(records.NAMES, records.beside_batches, timeout_s=400, repeat_factor=4),
     *(Case((name,), partial(plain_grpc.measured, name)) for name in plain_grpc.LOADS),
     Case(tuple(grpc_streams.STREAMS), grpc_streams.measured, timeout_s=600),

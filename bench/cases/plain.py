@@ -15,7 +15,8 @@ from bench.run import Run
 
 # Per repeat. The submitted records are more than a buffer holds.
 _COUNTS = {"submit": 300_000, "send": 500, "jobs": 20_000}
-_REPLAYED = 10_000
+_EMBEDDED_COUNTS = {"replay": 10_000, "ack": 500}
+_CALLS = {"jobs": "next() and ack_nowait()", "ack": "next() and ack()", "replay": "send() and next()"}
 
 
 async def cluster(run: Run) -> Sequence[Result]:
@@ -34,7 +35,7 @@ async def cluster(run: Run) -> Sequence[Result]:
 
 
 async def embedded(run: Run) -> Sequence[Result]:
-    """Measure open() beside open_async(), and awaited appends and their replay beside sqlite3."""
+    """Measure open() beside open_async(), and awaited appends, their replay and jobs beside sqlite3."""
     async with AsyncExitStack() as stack:
         programs = {}
         for api in ("plain", "async", "sqlite3"):
@@ -50,6 +51,7 @@ async def embedded(run: Run) -> Sequence[Result]:
             ),
             await _compared(run, "embedded-awaited", "send", "lower", plain, others, beside),
             await _compared(run, "embedded-replay", "replay", "higher", plain, others, beside),
+            await _compared(run, "embedded-jobs", "ack", "lower", plain, others, beside),
         ]
 
 
@@ -63,7 +65,7 @@ async def _compared(
     conditions: str,
 ) -> Result:
     """Return the rate if higher is better, else the median latency."""
-    count = _COUNTS.get(call, _REPLAYED)
+    count = (_COUNTS | _EMBEDDED_COUNTS)[call]
     if call == "replay":
         for program in (ours, *others.values()):
             await program.all({"call": "send", "count": count})
@@ -76,7 +78,7 @@ async def _compared(
 
     series = await run.in_turn({name: partial(once, each) for name, each in {"": ours, **others}.items()})
     measured = series.pop("")
-    calls = {"jobs": "next() and ack_nowait()", "replay": "send() and next()"}.get(call, f"{call}()")
+    calls = _CALLS.get(call, f"{call}()")
     what = f"100 B, one {calls} per record, {count:,} per repeat, each side in a process of its own"
     about = "; ".join((what, conditions, f"{len(measured.values)} repeats", machine.described()))
     unit = "records/s" if better == "higher" else "ms"

@@ -4,9 +4,9 @@ JOB      {"api": "plain" or "async", "addresses", "target"}: to a cluster
          {"api": "plain" or "async", "directory", "target"}: to an embedded log
          {"api": "sqlite3", "directory"}: a row and a commit for each write
 -> {}    it is connected
-order    {"call": "submit", "send", "jobs" or "replay", "count"}; "jobs" fills a queue in one call, and works
-         it off; "replay" reads the last records
-answer   {"elapsed_s", "cpu_s", "times_s": [...]}; only "send" has latencies
+order    {"call": "submit", "send", "jobs", "ack" or "replay", "count"}; "jobs" fills a queue in one call,
+         and works it off; "ack" also waits for each acknowledgement; "replay" reads the last records
+answer   {"elapsed_s", "cpu_s", "times_s": [...]}; only "send" and "ack" have latencies
 
 Both APIs run on asyncio's own event loop, as in a program that does not choose one.
 """
@@ -55,10 +55,12 @@ def _plain(job: dict[str, Any]) -> Iterator[Work]:
                 with client.consumer(topic, start=-count, end="latest") as consumer:
                     assert sum(1 for _ in consumer) == count
                 return []
-            if call == "jobs":
+            if call in ("jobs", "ack"):
                 name = client.create_topic(uuid.uuid4().hex).name
                 producer.send_many(name, [_PAYLOAD] * count)
                 with client.queue(name, group=name) as queue:
+                    if call == "ack":
+                        return _timed(lambda: next(queue).ack(), count)
                     for _ in range(count):
                         next(queue).ack_nowait()
                 return []
@@ -86,12 +88,17 @@ def _async(job: dict[str, Any]) -> Iterator[Work]:
         elif call == "replay":
             async with client.consumer(topic, start=-count, end="latest") as consumer:
                 assert sum([1 async for _ in consumer]) == count
-        elif call == "jobs":
+        elif call in ("jobs", "ack"):
             name = (await client.create_topic(uuid.uuid4().hex)).name
             await producer.send_many(name, [_PAYLOAD] * count)
             async with client.queue(name, group=name) as queue:
                 for _ in range(count):
-                    (await anext(queue)).ack_nowait()
+                    if call == "jobs":
+                        (await anext(queue)).ack_nowait()
+                        continue
+                    began_s = time.perf_counter()
+                    await (await anext(queue)).ack()
+                    times_s.append(time.perf_counter() - began_s)
         else:
             for _ in range(count):
                 await producer.submit(topic, _PAYLOAD)
@@ -116,14 +123,19 @@ def _sqlite3(job: dict[str, Any]) -> Iterator[Work]:
     with closing(sqlite3.connect(Path(job["directory"], "log.db"), isolation_level=None)) as database:
         database.executescript(
             "pragma journal_mode = wal; pragma synchronous = full;"
-            "create table log (position integer primary key, value blob)"
+            "create table log (position integer primary key, value blob);"
+            "create table jobs (position integer primary key, value blob)"
         )
         insert = "insert into log (value) values (?)"
         select = "select * from log where position > (select max(position) from log) - ?"
+        take = "delete from jobs where position = (select min(position) from jobs) returning value"
 
         def work(call: str, count: int) -> list[float]:
             if call == "send":
                 return _timed(lambda: database.execute(insert, (_PAYLOAD,)), count)
+            if call == "ack":
+                database.executemany("insert into jobs (value) values (?)", [(_PAYLOAD,)] * count)
+                return _timed(lambda: database.execute(take).fetchall()[0], count)
             assert sum(1 for _ in database.execute(select, (count,))) == count
             return []
 
