@@ -62,7 +62,7 @@ async def asynchronous(client: AsyncClient) -> None:
     await producer.send_many("t", [Order(1)])
     await producer.send_records("t", [ProducerRecord(Order(1), "key"), ProducerRecord(key="tombstone")])
     client.producer(linger=5)  # type: ignore[call-arg]
-    client.consumer("t", form_node="any")  # type: ignore[call-arg]
+    client.consumer("t", form_node="any")  # type: ignore[call-overload]
 
 
 def synchronous(client: Client) -> None:

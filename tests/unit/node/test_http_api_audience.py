@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import socket
 from contextlib import AsyncExitStack
 from unittest.mock import patch
 
@@ -10,6 +11,7 @@ import pytest
 from quorumlog.client import AsyncClient
 from quorumlog.node.http.api import audience
 from quorumlog.node.http.api.events import EventStreams
+from quorumlog.node.http.api.exchange import Exchange
 from quorumlog.node.requests.throttle import READING
 from quorumlog.node.service.records.cursor import Cursor
 from tests.support.node.http_api import ChunkedStream, api, listeners, post, values
@@ -98,7 +100,12 @@ async def test_a_used_up_quota_holds_back_only_its_own_stream(api, open_streams,
 async def test_every_stream_gets_each_record_once_while_others_stall_join_and_leave(api, open_streams, seed):
     rng, written, reached = random.Random(seed), [], set()
     streams = {each: [] for each in await open_streams(5)}  # with the records that it has yet to read
-    release = audience._Listener.release
+    release, write_now = audience._Listener.release, Exchange.write_now
+
+    def write_to_small_buffer(exchange, chunks):  # the kernel would let it grow to hold every page
+        connection = exchange.connection.transport.get_extra_info("socket")
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 32_768)
+        return write_now(exchange, chunks)
 
     def released(listener, unsent=b"", start=0):
         reached.add("unsent" if unsent else "released" if listener.may_share else "large")
@@ -108,7 +115,10 @@ async def test_every_stream_gets_each_record_once_while_others_stall_join_and_le
         assert await next_values(stream, len(streams[stream])) == streams[stream]
         streams[stream] = []
 
-    with patch.object(audience._Listener, "release", released):
+    with (
+        patch.object(audience._Listener, "release", released),
+        patch.object(Exchange, "write_now", write_to_small_buffer),
+    ):
         for step in range(120):
             size = 300_000 if step % 40 == 0 else rng.choice((1, 1, 150_000))
             written.append(f"{step}".ljust(size))

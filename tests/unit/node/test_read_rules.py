@@ -119,7 +119,6 @@ WAYS = {
     "topic-stream": records(Method.RECORDS_CONSUME_STREAM, all_partitions=True),
     "http": partial(by_http, path=f"{RECORDS}?offset=0&max_wait_ms={WAIT_MS}", headers={}),
     "events": partial(by_http, path=f"{RECORDS}?offset=0", headers=EVENTS),
-    # A read of a key waits in a watch. These two have one each, because they cover different partitions.
     "key-stream": records(Method.RECORDS_CONSUME_STREAM, all_partitions=True, key=KEY),
     "key-events": partial(by_http, path=f"{RECORDS}?partition=0&offset=0&key={KEY.decode()}", headers=EVENTS),
     "page": partial(by_http, path="/topics/orders/tail", headers={}),
@@ -151,7 +150,10 @@ async def start_at_tail(shop):
     reads, tails = start(shop), shop.node.raft_group.tails
 
     def waiting():
-        return len(tails._notified) + sum(len(each._waiters) for each in tails._signals.values())
+        # The reads of a key share one subscription: that of the topic's watch.
+        watches = shop.node.node.services.reads.key_watches._watches.values()
+        sharing = sum(sum(map(len, each.followers.values())) - 1 for each in watches)
+        return len(tails._notified) + sharing + sum(len(each._waiters) for each in tails._signals.values())
 
     await until(lambda: waiting() == len(WAYS))
     return reads
