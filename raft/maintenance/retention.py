@@ -164,16 +164,16 @@ class Retention:
         if number > 0 and not self._log.has_snapshot(bases[number]):
             self._log.report_missing_snapshot(bases[number])
         elif number > 0:
-            try:
-                self._drop = self._log.begin_drop(bases[number])
-            except Corrupt as error:  # of the new first segment's header
-                self._alarms.report_corruption(error)
-                return
+            self._drop = self._log.begin_drop(bases[number])
             self._worker.submit(self._drop.record, self._recorded)
 
     def _recorded(self, error: BaseException | None) -> None:
         drop = self._drop
         assert drop is not None
+        if isinstance(error, Corrupt):  # the new first segment's header
+            self._drop = None
+            self._alarms.report_corruption(error)
+            return
         if isinstance(error, NoSpace):
             logger.warning("retention: no disk space to record the new log start: %s", error)
             self._drop = None
