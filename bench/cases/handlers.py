@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -53,6 +54,7 @@ async def _round(ours: Ours, source: str, count: int, copy: Callable[[Client, st
     def timed() -> float:
         with Client(servers) as client:
             client.describe_topic(source)  # connects
+            gc.collect()  # a full collection that falls due in one side takes as long as its small copy
             began_s = time.perf_counter()
             copy(client, source, target)
             return time.perf_counter() - began_s - _IDLE_MS / 1000
