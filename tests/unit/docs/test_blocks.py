@@ -33,7 +33,7 @@ NOT_RUN: Mapping[str, int] = {
     "docs/reference/performance.md": 1,
     "docs/operate/secure.md": 1,
     "docs/reference/security.md": 2,  # grants need TLS
-    "docs/use/kafka.md": 1,
+    "docs/reference/kafka.md": 1,
 }
 
 
