@@ -39,25 +39,7 @@ _LIMITS = {"produce-pipelined-1k": "plain files", "failover-frozen": "the electi
 _FLOOR = "plain asyncio"  # ends the description of a limit that bench/floor.py has measured
 _VERSION = re.compile(r"\b(?:nats-server|etcd|PostgreSQL|Valkey) \d[\d.]*")
 _SET_UPS = ("direct", "balancer", "forked", "login", "kafka")
-_GRPC_CASES = ("grpc-leader-64", "grpc-follower-64", "grpc-leader-1", "grpc-read-stale")
-_ONE_PARTITION = {
-    "produce-per-record": "pipelined writes, one call per record",
-    "replay-singles": "replay of records that were written one at a time",
-    "produce-concurrent": "64 coroutines that each await their write",
-    "grpc-leader-64": "64 writers over [plain gRPC](docs/reference/performance.md#plain-grpc), with h2load",
-    "stream-leader": (
-        "one [gRPC stream](docs/reference/performance.md#grpc-streams) of single records (etcd: 64 calls)"
-    ),
-    "produce-awaited": "one write at a time, over the [fast wire](docs/internals/wire.md)",
-    "failover-frozen": "pause of writes when the leader freezes",
-    "memory-idle": "memory of an idle node",
-}
-_KEYED = {
-    "keyed-submit-100": "pipelined writes, one call per record",
-    "keyed-send-100": "64 coroutines that each await their write",
-    "keyed-stream-100": "median delivery to a consumer, at 5,000 records of 1 KiB per second",
-    "keyed-kafka-100": "the same with confluent-kafka",
-}
+_GRPC_CASES = ("grpc-leader-64", "grpc-follower-64", "grpc-leader-1", "grpc-read-stale", "stream-leader")
 _PARTITION_COSTS = {
     "keyed-send-100": "awaited writes",
     "keyed-submit-100": "pipelined writes",
@@ -65,15 +47,38 @@ _PARTITION_COSTS = {
     "keyed-history-100": "a long replay",
 }
 _SETTING_WORKS = {"send": "64 awaiting writers", "submit": "Pipelined writes", "replay": "Replay"}
-_KEYED_SECTION = "docs/reference/performance.md#keyed-records-over-many-partitions"
-_TAILS = {
-    "tail-new": "a new cluster, at 5,000 records of 1 KiB per second",
-    "tail-aged": "an aged cluster, at 1,000 per second",
-}
 _HEADLINES = {
-    "One partition": _ONE_PARTITION,
-    f"[Random keys over 100 partitions]({_KEYED_SECTION})": _KEYED,
-    "[99th percentile of delivery](docs/reference/performance.md#the-tail-of-delivery)": _TAILS,
+    "Writes and reads": {
+        "produce-per-record": "pipelined writes, one call per record",
+        "produce-concurrent": "64 coroutines that each await their write",
+        "produce-awaited": "one write at a time",
+        "replay-singles": "replay of records that were written one at a time",
+        "failover-frozen": "pause of writes when the leader freezes",
+        "memory-idle": "memory of an idle node",
+    },
+    "Keys": {
+        "key-reads-1e6-python": "a key's 20 records among a million",
+        "key-reads-5e6-python": "the same among 5 million",
+        "key-appends-python": "16 callers that each read a key, and append if it is unchanged",
+    },
+    "Queues and event streams": {
+        "queue-jobs": "10 workers that await each acknowledgement",
+        "event-streams-1000": "median delivery to 1,000 event streams",
+    },
+}
+_INTERFACES = {"python": "Python", "grpc": "gRPC", "http": "HTTP"}
+# By the case's name without its interface: the work, and what it is compared with.
+_KEY_CALLS = {
+    "key-reads-1e6": ("a key's 20 records among a million", "NATS's filtered consumer"),
+    "key-reads-5e6": ("the same among 5 million", "PostgreSQL"),
+    "key-reads-restarted": ("the same after a restart of all nodes", "PostgreSQL"),
+    "key-reads-growth": ("the same among 5 million", "100,000 records"),
+    "key-reads-unknown": ("an unknown key among 5 million", "100,000 records"),
+    "key-reads-files": ("20 records among a million, in a thousand segments", "a few segments"),
+    "key-reads-small": ("20 records among 100,000, in batches of four", "PostgreSQL"),
+    "key-reads-entity": ("200 records among 100,000", "PostgreSQL"),
+    "key-reads-newest": ("a key's newest record among a million", "NATS's direct get"),
+    "key-appends": ("16 callers that each read their key, and append if it is unchanged", "NATS"),
 }
 
 
@@ -97,7 +102,7 @@ def row(result: dict[str, Any], work: str) -> str:
     loads = [
         f"{name} {each['figures']['client_cores']:.0%}".lstrip()
         for name, each in {"": result, **systems}.items()
-        if systems and not case.startswith(("memory", "failover"))
+        if systems and "client_cores" in each["figures"] and not case.startswith(("memory", "failover"))
     ]
     cells = [f"`{case}`", work, ours, "; ".join(others), "; ".join(loads)]
     while not cells[-1]:  # so that a table can omit columns that none of its cases fills
@@ -120,14 +125,17 @@ def headlines(results: dict[str, Any]) -> str:
     for title, works in _HEADLINES.items():
         lines.append(f"| **{title}** | | | | |")
         lines += [headline(results[case], work) for case, work in works.items()]
-    short, long, embedded = (
-        number(results[f"random-reads-{size}"]["value"]) for size in ("1e4", "1e7", "embedded-1e7")
-    )
-    by_offset = (
-        f"`read()` of one record takes {short} ms at a follower in a log of 10,000 records, and {long} ms in "
-        f"one of 10 million.\nAn embedded log of 10 million records needs {embedded} ms."
-    )
-    return "\n".join([*lines, "", by_offset, ""])
+    return "\n".join([*lines, ""])
+
+
+def keys_table(results: dict[str, Any]) -> str:
+    """Return the calls for a key through each interface, each with its time as a ratio to the other side's."""
+    lines = [f"| Work | Compared with | {' | '.join(_INTERFACES.values())} |", "|---|---|--:|--:|--:|"]
+    for case, (work, other) in _KEY_CALLS.items():
+        own = [results[f"{case}-{each}"] for each in _INTERFACES]
+        cells = [f"{number(each['value'])} (**{1 / each['ratio']:.2g}**)" for each in own]
+        lines.append(f"| {work}, {own[0]['unit']} | {other} | {' | '.join(cells)} |")
+    return "\n".join([*lines, ""])
 
 
 def longest_pauses(table: str) -> str:
@@ -267,7 +275,8 @@ def why_unpublishable(run: dict[str, Any], cases: list[str]) -> str:
 def cases() -> list[str]:
     """Return the cases of the page and the README."""
     rows = (match["case"] for match in _ROW.finditer(PAGE.read_text()))
-    return list(dict.fromkeys((*rows, *_GRPC_CASES, *_ONE_PARTITION, *_KEYED)))
+    headline_cases = (case for works in _HEADLINES.values() for case in works)
+    return list(dict.fromkeys((*rows, *_GRPC_CASES, *headline_cases)))
 
 
 def by_case(*runs: dict[str, Any]) -> dict[str, Any]:
@@ -295,11 +304,12 @@ def files() -> Files:
         raise CannotGenerate(f"{RESULTS.name}: {problem}; run `make bench PUBLISH=1`")
     sections = {"grpc": grpc_table(run), "streams": streams_table(run), "provenance": provenance(run)}
     sections["partitions"] = partition_costs(by_case(run))
+    sections["keys"] = keys_table(by_case(run))
     sections["settings"] = settings_table(runs["settings.json"])
     sections["tails"] = tails_table(runs["tail.json"])
     sections["key_streams"] = key_streams_table(runs["key-streams.json"])
     yield PAGE, filled(PAGE, sections, by_case(run))
-    yield README, filled(README, {"headlines": headlines(by_case(run, runs["tail.json"]))}, {})
+    yield README, filled(README, {"headlines": headlines(by_case(run))}, {})
 
     sections = {"minor_grpc": grpc_table(runs["grpc.json"]), "runs": runs_table(runs)}
     for path in RESULTS.parent.glob("*.txt"):
