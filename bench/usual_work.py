@@ -138,15 +138,14 @@ class UsualWork:
         count = 0
         processor: Any = self._client.processor("consumed", group=_new_group())
         async with processor:
-            async for batch in processor:
+            async for batch in processor:  # this commits the previous batch
+                if count >= PROCESSED:
+                    break
                 if not count:
                     self.began_s = time.perf_counter()
                 for record in batch:
                     batch.send("bulk", record.value)
                 count += len(batch)
-                if count >= PROCESSED:
-                    await processor.commit()
-                    break
         return count
 
     async def _process(self) -> int:
