@@ -129,7 +129,7 @@ def headlines(results: dict[str, Any]) -> str:
 
 
 def keys_table(results: dict[str, Any]) -> str:
-    """Return the calls for a key through each interface, each with its time as a ratio to the other side's."""
+    """Return the calls for a key through each interface, with their times as ratios to the other side's."""
     lines = [f"| Work | Compared with | {' | '.join(_INTERFACES.values())} |", "|---|---|--:|--:|--:|"]
     for case, (work, other) in _KEY_CALLS.items():
         own = [results[f"{case}-{each}"] for each in _INTERFACES]
