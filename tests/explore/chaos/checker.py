@@ -86,7 +86,7 @@ class Contents:
         """What stands from `offset` on for `count` offsets, as far as there is something."""
         last = offset + count
         number = max(bisect.bisect_right(self._offsets, offset) - 1, 0)
-        for run in self.runs[number:]:
+        for run in map(self.runs.__getitem__, range(number, len(self.runs))):  # a slice would copy them
             if run.offset >= last:
                 return
             begin, end = max(run.offset, offset), min(run.offset + run.count, last)
