@@ -13,7 +13,7 @@ import pyarrow as pa
 import pytest
 from pyarrow import parquet
 
-from quorumlog.client import ProducerRecord
+from quorumlog.client import JsonSerializer, ProducerRecord
 from quorumlog.command.main import main
 from quorumlog.command.terminal import progress
 from tests.support import random_columns
@@ -134,7 +134,7 @@ def test_each_type_is_exported_by_its_printed_name(export, path, nodes, client):
     arrays = [each for each in arrays if str(unfit) not in str(each.type)]
     frame = pa.table({f"c{at}": each for at, each in enumerate(arrays)})
     topic = nodes.topic()
-    with client.producer() as producer:
+    with client.producer(value_serializer=JsonSerializer(nan_as_null=True)) as producer:
         producer.send_frame(topic, frame, binary="base64")
         assert export(topic, f"--values json --field 'c0={unfit}'") == 2
         options = shlex.join(f"--field={field.name}={field.type}" for field in frame.schema)
