@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import struct
 import threading
 from functools import cache
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.extras import require
@@ -18,18 +19,20 @@ _LZ4_HAS_CONTENT_CHECKSUM: Final = 0x04
 _LZ4_HAS_CONTENT_SIZE: Final = 0x08
 _LZ4_HAS_BLOCK_CHECKSUMS: Final = 0x10
 _LZ4_HAS_INDEPENDENT_BLOCKS: Final = 0x20
+_LZ4_WORD: Final = struct.Struct("<I")
 _LZ4_BLOCK_SIZE_BITS: Final = 0x7FFF_FFFF  # the highest bit marks a block that is not compressed
 _LZ4_RATIO_MAX: Final = 255  # a byte of a block makes a match at most so much longer
-_LZ4_EMPTY_BLOCKS: Final = 0x8000_0000, 1  # no bytes, and one token without literals
+_LZ4_EMPTY_BLOCKS: Final = frozenset({0x8000_0000, 1})  # no bytes, and one token without literals
 # What Kafka's Java client writes, by the largest size of a block: independent blocks, and no optional field.
 _LZ4_PLAIN_HEADERS: Final = {
     each[1]: _LZ4_MAGIC + each for each in map(bytes.fromhex, ("604082", "6050fb", "606051", "607073"))
 }
 
 # Python takes a step for each block of a frame, so their number has a limit.
-_BLOCKS_MAX: Final = 4_096  # twice what snappy's blocks of 32 KiB need for the largest batch
+# The smallest usual blocks are those of cramjam before 2.14, which ends an lz4 block every 8 KiB.
+_BLOCKS_MAX: Final = 16_384  # twice what those need for the largest batch
 _BLOCKS_OF_ANY_SIZE: Final = 16
-_BLOCK_BYTES_MIN: Final = 256  # on average; no full block of lz4 or snappy compresses to less
+_BLOCK_BYTES_MIN: Final = 40  # on average; 8 KiB of zeros compress to 43 bytes
 
 # A context keeps buffers for the largest body that it has seen, so a larger one gets a temporary context.
 _ZSTD_REUSE_BYTES_MAX: Final = 64 * 1024
@@ -76,11 +79,15 @@ def decompress(codec: int, body: bytes, limit: int) -> bytes:
 
 def check_block_count(count: int, frame_bytes: int) -> None:
     """Raise BadBody if a frame of this size may not be produced with so many blocks."""
-    if count > (most := min(_BLOCKS_OF_ANY_SIZE + frame_bytes // _BLOCK_BYTES_MIN, _BLOCKS_MAX)):
+    if count > (most := _most_blocks(frame_bytes)):
         raise _TooManyBlocks(
             f"expected at most {most} blocks in a frame of {frame_bytes} bytes; "
             "compress the whole batch without flushing the compressor"
         )
+
+
+def _most_blocks(frame_bytes: int) -> int:
+    return min(_BLOCKS_OF_ANY_SIZE + frame_bytes // _BLOCK_BYTES_MIN, _BLOCKS_MAX)
 
 
 def check_lz4_frame(frame: bytes, *, allows_linked_blocks: bool = True) -> None:
@@ -88,10 +95,10 @@ def check_lz4_frame(frame: bytes, *, allows_linked_blocks: bool = True) -> None:
 
     This decompresses nothing. `decompress` is more lenient, because stored frames must stay readable.
     """
-    blocks = _lz4_blocks(frame)
+    words = _lz4_block_words(frame)
     if frame[4] & _LZ4_HAS_DICTIONARY_ID:
         raise BadBody("consumers cannot read an lz4 frame with a dictionary id; compress without one")
-    if blocks.has_empty:
+    if not _LZ4_EMPTY_BLOCKS.isdisjoint(words):
         raise BadBody("consumers cannot read an empty lz4 block; leave it out")
     if not (allows_linked_blocks or frame[4] & _LZ4_HAS_INDEPENDENT_BLOCKS):
         raise BadBody("Java consumers cannot read linked lz4 blocks; write independent blocks")
@@ -108,11 +115,17 @@ def plain_lz4_frame(frame: bytes) -> bytes:
     That drops the block checksums, which the lz4 library of Go's Kafka clients verified wrongly until late
     2024. The batch has a checksum of its own.
     """
-    blocks, view = _lz4_blocks(frame), memoryview(frame)
+    words, view = _lz4_block_words(frame), memoryview(frame)
     header = _LZ4_PLAIN_HEADERS.get(frame[5])
     if header is None or not frame[4] & _LZ4_HAS_INDEPENDENT_BLOCKS:
         raise BadBody("expected an lz4 frame with independent blocks of a standard size")
-    return b"".join([header, *map(view.__getitem__, blocks.places), bytes(4)])
+    position, checksum_bytes = _lz4_header_bytes(frame[4]), 4 if has_lz4_block_checksums(frame, 0) else 0
+    blocks = []
+    for word in words:
+        end = position + 4 + (word & _LZ4_BLOCK_SIZE_BITS)
+        blocks.append(view[position:end])
+        position = end + checksum_bytes
+    return b"".join([header, *blocks, bytes(4)])
 
 
 def _compress_lz4(body: bytes) -> bytes:
@@ -125,9 +138,12 @@ def _compress_lz4(body: bytes) -> bytes:
 def _decompress_lz4(body: bytes, limit: int) -> bytes:
     cramjam = cramjam_module("lz4")
     try:
-        content_bytes_max = _lz4_blocks(body).content_bytes_max
+        words = _lz4_block_words(body)
     except _TooManyBlocks:  # nodes up to release 0.8.0 stored such frames
         content_bytes_max = len(body) * _LZ4_RATIO_MAX
+    else:
+        most = 256 << 2 * (body[5] >> 4 & 7)  # of a block
+        content_bytes_max = sum([min((each & _LZ4_BLOCK_SIZE_BITS) * _LZ4_RATIO_MAX, most) for each in words])
     # A buffer of a fixed size is the only limit that every version and backend of cramjam enforces.
     unpacked = bytearray(min(content_bytes_max, limit))
     try:
@@ -137,40 +153,36 @@ def _decompress_lz4(body: bytes, limit: int) -> bytes:
     return bytes(memoryview(unpacked)[:size])
 
 
-class _Lz4Blocks(NamedTuple):
-    places: list[slice]  # of each block in the frame, with its size and without its checksum
-    content_bytes_max: int
-    has_empty: bool
+def _lz4_header_bytes(flags: int) -> int:
+    optional = (8 if flags & _LZ4_HAS_CONTENT_SIZE else 0) + (4 if flags & _LZ4_HAS_DICTIONARY_ID else 0)
+    return _LZ4_HEADER_BYTES_MIN + optional
 
 
-def _lz4_blocks(frame: bytes) -> _Lz4Blocks:
-    """Find the blocks of a frame. Raises BadBody if they are too many, or the bytes are not one frame.
+def _lz4_block_words(frame: bytes) -> list[int]:
+    """Return the word before each block. Raises BadBody if they are too many, or the bytes are not one frame.
 
     cramjam would read further frames, but a node must not accept what other readers refuse.
     """
     if len(frame) < _LZ4_HEADER_BYTES_MIN or frame[:4] != _LZ4_MAGIC:
         raise BadBody("expected an lz4 frame, got no frame header")
-    flags, block_bytes_max = frame[4], 256 << 2 * (frame[5] >> 4 & 7)
-    position = _LZ4_HEADER_BYTES_MIN
-    if flags & _LZ4_HAS_CONTENT_SIZE:
-        position += 8
-    if flags & _LZ4_HAS_DICTIONARY_ID:
-        position += 4
-    block_overhead = 8 if flags & _LZ4_HAS_BLOCK_CHECKSUMS else 4
-    places: list[slice] = []
-    content_bytes_max, has_empty = 0, False
-    while word := int.from_bytes(frame[position : position + 4], "little"):
-        size = word & _LZ4_BLOCK_SIZE_BITS
-        places.append(slice(position, position + 4 + size))
-        if len(places) > _BLOCKS_OF_ANY_SIZE:
-            check_block_count(len(places), len(frame))
-        content_bytes_max += min(size * _LZ4_RATIO_MAX, block_bytes_max)
-        has_empty |= word in _LZ4_EMPTY_BLOCKS
-        position += block_overhead + size
+    flags = frame[4]
+    position, block_overhead = _lz4_header_bytes(flags), 8 if flags & _LZ4_HAS_BLOCK_CHECKSUMS else 4
+    words: list[int] = []
+    try:
+        for _ in range(_most_blocks(len(frame)) + 1):
+            (word,) = _LZ4_WORD.unpack_from(frame, position)
+            if not word:
+                break
+            words.append(word)
+            position += block_overhead + (word & _LZ4_BLOCK_SIZE_BITS)
+        else:
+            check_block_count(len(words), len(frame))
+    except struct.error:
+        raise BadBody(f"expected one lz4 frame of {len(frame)} bytes, but it is truncated") from None
     end = position + (8 if flags & _LZ4_HAS_CONTENT_CHECKSUM else 4)
     if end != len(frame):
         raise BadBody(f"expected one lz4 frame of {len(frame)} bytes, but it ends at byte {end}")
-    return _Lz4Blocks(places, content_bytes_max, has_empty)
+    return words
 
 
 def _compress_zstd(body: bytes) -> bytes:

@@ -13,6 +13,13 @@ def frame_of_0_8_0(content):
     return bytes(compressor.finish())
 
 
+def blocks_of_8_kib(content):
+    """Compress as cramjam does before 2.14, for aiokafka and for our clients: a block ends every 8 KiB."""
+    pieces = (content[at : at + 8_192] for at in range(0, len(content), 8_192))
+    blocks = [bytes(cramjam.lz4.compress_block(each, store_size=False)) for each in pieces]
+    return JAVA_HEADER + b"".join(len(each).to_bytes(4, "little") + each for each in blocks) + _END
+
+
 def _raw_block(content):
     return (len(content) | 1 << 31).to_bytes(4, "little") + content
 

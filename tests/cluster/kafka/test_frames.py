@@ -10,7 +10,7 @@ from kio.schema.errors import ErrorCode
 from quorumlog.proto.kafka.compression import LZ4, SNAPPY, ZSTD, compress
 from quorumlog.proto.kafka.records import EMPTY_BYTES, encode_record
 from tests.support.kafka.wire import Wire, batch, batches_of, values_of
-from tests.support.lz4_frames import JAVA_HEADER, UNUSUAL, frame_of_0_8_0
+from tests.support.lz4_frames import JAVA_HEADER, UNUSUAL, blocks_of_8_kib, frame_of_0_8_0
 
 VALUE = b"one espresso, please; " * 20
 RECORD = encode_record(0, 0, None, VALUE)
@@ -87,6 +87,7 @@ def test_the_frames_of_the_most_compressible_records_are_accepted(wire):
     record = encode_record(0, 0, None, bytes(12 << 20))
     for codec, packed in [
         (LZ4, compress(LZ4, record)),
+        (LZ4, blocks_of_8_kib(record)),
         (SNAPPY, xerial(record, 32 << 10)),
         (ZSTD, zstandard.ZstdCompressor(write_checksum=True).compress(record)),
         (ZSTD, b"".join(zstd_flushed(record, 16 << 10))),

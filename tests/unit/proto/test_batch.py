@@ -195,7 +195,7 @@ def test_a_body_of_garbage_is_refused(codec: batch_pb2.Codec) -> None:
 
 @pytest.mark.parametrize("codec", CODECS[1:])
 def test_a_bomb_is_refused_before_it_goes_off(codec: batch_pb2.Codec) -> None:
-    zeros = bytes(200 * MIB)
+    zeros = bytes(100 * MIB)
     packed = compress(codec, zeros)
     del zeros
     header, _ = encode_values([b"a"], 0)

@@ -15,9 +15,9 @@ import zstandard
 
 from quorumlog.proto.batch_pb2 import CODEC_LZ4, CODEC_ZSTD
 from quorumlog.proto.checksum import crc32c
-from quorumlog.proto.codec import BadBody, compress, decompress, plain_lz4_frame
+from quorumlog.proto.codec import BadBody, check_lz4_frame, compress, decompress, plain_lz4_frame
 from quorumlog.proto.kafka import compression, records
-from tests.support.lz4_frames import JAVA_HEADER, UNUSUAL, frame_of_0_8_0
+from tests.support.lz4_frames import JAVA_HEADER, UNUSUAL, blocks_of_8_kib, frame_of_0_8_0
 
 LIMIT = 1 << 20
 TEXT = b"".join(b"order %d: one espresso;" % number for number in range(9_000))
@@ -74,6 +74,14 @@ def test_a_frame_with_every_optional_field_becomes_plain(reference: Any, block_s
     options = {"block_size": block_size, "block_linked": False}
     frame = reference.compress(body, block_checksum=True, content_checksum=True, store_size=True, **options)
     assert plain_lz4_frame(frame) == reference.compress(body, store_size=False, **options)
+
+
+@pytest.mark.parametrize("size", [200_000, records.UNPACKED_BYTES_MAX])
+def test_the_smallest_blocks_of_an_older_cramjam_are_accepted(size: int) -> None:
+    frame = blocks_of_8_kib(bytes(size))
+    check_lz4_frame(frame, allows_linked_blocks=False)
+    assert plain_lz4_frame(frame) == frame
+    assert len(decompress(CODEC_LZ4, frame, size)) == size
 
 
 def test_dropping_the_block_checksums_hides_no_corruption() -> None:
