@@ -29,6 +29,7 @@ class InputOptions:
         self._options = options
         self._key = None if options.key is None else os.fsencode(options.key)
         self._headers = tuple(_header(each) for each in options.header)
+        self._header_bytes = sum(len(name.encode()) + len(value) for name, value in self._headers)
         self._key_delimiter = _unescaped("--key-delimiter", options.key_delimiter or "")
         self._is_csv = options.format == "csv"
         self._is_json = options.as_json or options.format == "json"
@@ -56,7 +57,7 @@ class InputOptions:
         """Return a line splitter that skips the lines that are too long to become a record."""
         if self._is_csv:  # the producer checks the size of the record
             return LineSplitter(BATCH_BYTES_MAX)
-        fixed = len(self._key or b"") + sum(len(name.encode()) + len(value) for name, value in self._headers)
+        fixed = len(self._key or b"") + self._header_bytes
         most = record_size_max * _JSON_GROWTH if self._is_json else record_size_max - fixed
         return LineSplitter(most, None if self._options.whole else self._delimiter or b"\n")
 
