@@ -97,6 +97,23 @@ def consuming(client, name):
         assert not consumer.finished
 
 
+def keys(client, name):
+    first = client.append(name, b"a", b"key")
+    with client.transaction() as transaction:
+        transaction.expect_newest(name, b"key", first)
+        for value in (b"b", b"c"):
+            transaction.send(name, value, b"key")
+    assert [record.value for record in client.read_key(name, b"key")] == [b"a", b"b", b"c"]
+    assert client.read_last(name, b"key").value == b"c"
+    with client.consumer(name, key=b"key") as consumer:
+        assert [consumer.getone().value, next(iter(consumer)).value] == [b"a", b"b"]
+        assert not consumer.finished
+    resumed = client.consumer(name, key=b"key", cursor=consumer.cursor)
+    resumed.start()
+    assert [record.value for record in resumed.getmany(30_000)] == [b"c"]
+    resumed.close()
+
+
 def scanning(client, name):
     scan = client.scan(name)
     assert [len(rows.to_table()) for rows in (scan, *scan.splits(2))] == [4, 2, 2]
@@ -160,6 +177,8 @@ def queues(client, name):
         job = next(iter(queue))
         assert (job.topic, job.key, job.value, job.headers, job.is_settled) == (name, None, b"0", (), False)
         assert job.id
+        assert job.delivery > 0
+        assert not job.is_lost
         job.extend()
         assert job.ack()
         queue.next_job().ack_nowait()
@@ -216,12 +235,10 @@ def access(client, name):
     client.set_role(name, ["consume"], topics=[name])
     assert list(client.list_roles()) == [name]
     client.delete_role(name)
-    with refused(api.InvalidRequest):  # there is no TLS
-        client.grant("*", ["admin"])
-    assert not client.list_grants()
+    grant = client.grant("*", ["admin"])
+    assert len(client.list_grants()) == 1
     assert client.check_access("admin").allowed
-    with refused(api.InvalidRequest):
-        client.revoke(1, last=True)
+    client.revoke(grant, last=True)
     client.set_quota(name, max_groups=1)
     assert name in [quota.clients for quota in client.list_quotas()]
 
@@ -264,6 +281,7 @@ def nodes(client, _):
 CASES = (
     producing,
     consuming,
+    keys,
     scanning,
     groups,
     transactions,

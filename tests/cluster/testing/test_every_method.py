@@ -26,7 +26,7 @@ def cluster(tmp_path_factory):
         yield running
 
 
-@pytest.mark.long
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("transport", ["grpc", "wire", "fork", "gevent"])
 def test_every_public_method_works(cluster, transport, pytestconfig):
     tls = cluster.tls
