@@ -28,7 +28,7 @@ func main() {
 		position := must(client.Produce(ctx, request)).Positions[0]
 		fmt.Println("stored")
 		start := &pb.ConsumeRecordsRequest_Offset{Offset: position.Offset}
-		read := &pb.ConsumeRecordsRequest{Topic: topic, Partition: position.Partition, Start: start, MaxRecords: 1}
+		read := &pb.ConsumeRecordsRequest{Topic: topic, Partition: &position.Partition, Start: start, MaxRecords: 1}
 		fmt.Printf("%s\n", must(client.Consume(ctx, read)).Records[0].Value)
 	}
 }

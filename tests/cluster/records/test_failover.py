@@ -127,7 +127,8 @@ def test_programs_continue_and_store_each_record_once(nodes, go_program, fault):
         finally:
             stop.set()
             go.kill()
-        assert sorted(values(records.read(topic) + records.read(topic, partition=1))) == sorted(sent)
+        stored = records.read(topic, partition=0) + records.read(topic, partition=1)
+        assert sorted(values(stored)) == sorted(sent)
     for name, each in times_s.items():
         print(f"\n{fault}, {name}: longest call {max(b - a for a, b in itertools.pairwise(each)):.1f} s")
 

@@ -37,7 +37,7 @@ def test_records_are_encrypted_on_disk(nodes, follower, directory):
     follower.produce(topic, *keyed, producer_id=follower.open(), sequence=1)
     fields = {"producer_id": follower.open(), "pipelined": True}
     list(follower.stub.ProduceStream(write(topic, secret, sequence=n + 1, **fields) for n in range(50)))
-    assert values(follower.read(topic) + follower.read(topic, partition=1)) == [secret] * 60
+    assert values(follower.read(topic, partition=0) + follower.read(topic, partition=1)) == [secret] * 60
     assert not files_with(directory, secret)
 
 
