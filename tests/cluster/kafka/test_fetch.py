@@ -340,9 +340,9 @@ def test_a_node_that_is_cut_off_sends_its_clients_elsewhere(quorumlog_kafka_clus
         assert wire.fetch(name, **POLLING).error_code == elsewhere
         assert wire.fetch(name, 5).error_code == wire.fetch("absent").error_code == elsewhere
         assert wire.list_offset(name, LATEST).error_code == elsewhere
-        response = wire.call("Metadata", 12, topics=[{"name": name}])
-        addresses = {each.node_id: f"{each.host}:{each.port}" for each in response.brokers}
-        assert addresses[response.topics[0].partitions[0].leader_id] != cluster.kafka_address(follower)
+        with Wire(cluster.kafka_address(follower)) as asker:
+            assert asker.describe(name).partitions[0].leader_id == -1
+            assert asker.is_closed()
         with Wire(cluster.kafka_address(follower)) as asker:
             assert asker.describe("absent").error_code == ErrorCode.leader_not_available
             assert asker.is_closed()

@@ -111,12 +111,14 @@ class FastStream(_Asynchronous):
 
 
 class Kcat:
+    """Without -E, kcat exits once it has no connection, as when every node is isolated."""
+
     def __init__(self):
         if shutil.which("kcat") is None:
             pytest.skip("kcat is not installed")
 
     def produce(self, servers, topic, records, idempotent):
-        command = ["kcat", "-P", "-b", servers, "-t", topic, "-K=", f"-Xenable.idempotence={idempotent}"]
+        command = ["kcat", "-PE", "-b", servers, "-t", topic, "-K=", f"-Xenable.idempotence={idempotent}"]
         with subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0) as process:
             try:
                 for key, value in records:
@@ -127,7 +129,7 @@ class Kcat:
                 process.kill()
 
     def consume(self, servers, topic, read, stop):
-        command = ["kcat", "-b", servers, "-G", GROUP, "-u", "-Xauto.offset.reset=earliest", topic]
+        command = ["kcat", "-b", servers, "-G", GROUP, "-uE", "-Xauto.offset.reset=earliest", topic]
         with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
             reader = threading.Thread(target=lambda: [read.append(line[:-1]) for line in process.stdout])
             reader.start()
