@@ -10,7 +10,7 @@ from tests.support.waiting import UNIT_S
 
 # It delays gRPC's threads as a busy machine would, and closes every other client in the middle of its calls.
 PROGRAM = """
-import asyncio, contextlib, os, pathlib, sys
+import asyncio, contextlib, glob, os, pathlib, sys
 from quorumlog.client import AsyncClient
 
 async def use(timeout_s):
@@ -19,7 +19,7 @@ async def use(timeout_s):
             async with asyncio.timeout(timeout_s):
                 await client.connect()
                 await asyncio.gather(*(client.consumer("one").getone() for _ in range(4)))
-        for thread in pathlib.Path("/proc/self/task").iterdir():
+        for thread in map(pathlib.Path, glob.glob("/proc/self/task/*")):  # only Linux has them
             with contextlib.suppress(OSError):
                 if "event_engine" in (thread / "comm").read_text():
                     os.setpriority(os.PRIO_PROCESS, int(thread.name), 12)
