@@ -189,7 +189,8 @@ def compacted(tmp_path, monkeypatch):
     monkeypatch.setattr(cleaner, "PAUSE_S", 0.02)
     monkeypatch.setattr(planner, "COMPACT_BYTES", 1)
     with quorumlog.open(tmp_path / "log", settings={"log.segment_entries": 7}) as log:
-        log.create_topic("users", cleanup="compact", delete_retention="0s")
+        # Without a lag, a lone tombstone is too little new data to compact the topic again.
+        log.create_topic("users", cleanup="compact", delete_retention="0s", max_compaction_lag="1ms")
         log.create_topic("noise")
         for key in (b"ada", b"bob", b"eve"):
             log.append("users", b"admin", key=key)
