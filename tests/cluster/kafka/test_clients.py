@@ -104,6 +104,8 @@ def test_a_client_produces_and_consumes_through_a_failover(quorumlog_kafka_clust
     cluster = quorumlog_kafka_cluster
     servers, topic, client = cluster.bootstrap_servers, cluster.topic(partitions=3), cluster.client()
     plain, idempotent, read, stop = Source(b"plain"), Source(b"idempotent"), [], threading.Event()
+    if isinstance(library, Kcat) and fault is lose_the_majority:
+        library.options.append("-E")  # or it exits when every node has closed its connection
 
     def until(condition, what):
         def look():

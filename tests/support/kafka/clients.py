@@ -111,15 +111,14 @@ class FastStream(_Asynchronous):
 
 
 class Kcat:
-    """Without -E, kcat exits once it has no connection, as when every node is isolated."""
-
     def __init__(self):
         if shutil.which("kcat") is None:
             pytest.skip("kcat is not installed")
+        self.options = []
 
     def produce(self, servers, topic, records, idempotent):
-        command = ["kcat", "-PE", "-b", servers, "-t", topic, "-K=", f"-Xenable.idempotence={idempotent}"]
-        with subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0) as process:
+        command = ["kcat", "-P", "-b", servers, "-t", topic, "-K=", f"-Xenable.idempotence={idempotent}"]
+        with subprocess.Popen(command + self.options, stdin=subprocess.PIPE, bufsize=0) as process:
             try:
                 for key, value in records:
                     process.stdin.write(b"%s=%s\n" % (key, value))
@@ -129,8 +128,8 @@ class Kcat:
                 process.kill()
 
     def consume(self, servers, topic, read, stop):
-        command = ["kcat", "-b", servers, "-G", GROUP, "-uE", "-Xauto.offset.reset=earliest", topic]
-        with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+        command = ["kcat", "-b", servers, "-G", GROUP, "-u", "-Xauto.offset.reset=earliest"]
+        with subprocess.Popen([*command, *self.options, topic], stdout=subprocess.PIPE) as process:
             reader = threading.Thread(target=lambda: [read.append(line[:-1]) for line in process.stdout])
             reader.start()
             try:
