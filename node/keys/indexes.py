@@ -98,10 +98,12 @@ class KeyIndexes:
     async def run_once(self) -> bool:
         """Give each index one turn, and return whether more work is due at once."""
         await self._load()
+        # During a replay, these topics' new records are in files that cannot be adopted yet.
+        replaying = {each.topic_id for each in self._found or ()}
         has_more = False
         for topic_id, upkeep in list(self._upkeeps.items()):
             if self._shared.machine.topics.with_id(topic_id) is upkeep.index.topic:
-                has_more |= await upkeep.run_once()
+                has_more |= await upkeep.run_once(follows=topic_id not in replaying)
             else:
                 upkeep.index.discard(upkeep.index.parts)
                 del self._upkeeps[topic_id]

@@ -44,15 +44,18 @@ class Upkeep:
         self._pending: tuple[Pending | None, float] = None, 0.0  # and when it was first seen
         self._trimmed_to: Sequence[int] = ()
 
-    async def run_once(self) -> bool:
-        """Do a bounded amount of work, and return whether more is due at once."""
+    async def run_once(self, *, follows: bool) -> bool:
+        """Do a bounded amount of work, and return whether more is due at once.
+
+        New records are scanned only if `follows` is true.
+        """
         index = self.index
         try:
             index.discard_outdated()
             await self._erase()
             await self._shrink()
             await self._write_pending()
-            return await self._merge() | await self._follow()
+            return await self._merge() | (follows and await self._follow())
         except _UNREADABLE:  # old records are left until a read needs them again
             index.wanted = {number: each.next_offset for number, each in enumerate(index.topic.partitions)}
             return False

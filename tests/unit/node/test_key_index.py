@@ -1,8 +1,9 @@
 """The life of a key index: when it is built, what it costs, and when its entries are erased."""
 
 import asyncio
+import math
 import shutil
-from contextlib import contextmanager
+from contextlib import asynccontextmanager, contextmanager
 from unittest.mock import patch
 
 import pytest
@@ -15,10 +16,12 @@ from quorumlog.node.reading.batch_loader import BatchLoader
 from quorumlog.node.reading.selection import Isolation
 from quorumlog.node.service import key_search
 from quorumlog.node.service.key_search import records_of_key
+from quorumlog.proto.deadline import Deadline
+from quorumlog.raft.applier import Applier
 from quorumlog.raft.cluster_clock import ClusterClock
 from quorumlog.storage.keys.key_file import KeyFile
 from tests.explore.model.kafka import add_partitions, end_transaction, send_as_kafka
-from tests.support.waiting import until
+from tests.support.waiting import UNIT_S, until
 
 KEYS = 50
 DIRECTORY = f"group-0/{file_store.DIRECTORY}"
@@ -31,8 +34,12 @@ def small_files(monkeypatch):
     monkeypatch.setattr(indexes, "UPKEEP_S", 0.01)
 
 
-def opened(path):
-    return open_async(path / "log")
+@asynccontextmanager
+async def opened(path):
+    """A new log gets its id with its first heartbeat. A restart discards the files written before that."""
+    async with open_async(path / "log") as log:
+        await until(lambda: group_of(log).machine.birth_id)
+        yield log
 
 
 def group_of(log):
@@ -53,6 +60,13 @@ async def numbers(log, key=7):
 
 def files(path):
     return sorted((path / "log" / DIRECTORY).glob("*"))
+
+
+def read_if_there(path):
+    try:
+        return path.read_bytes()
+    except FileNotFoundError:
+        return b""
 
 
 async def settled(log):
@@ -93,11 +107,48 @@ async def test_only_the_first_read_scans_even_after_more_writes_and_a_restart(tm
         assert await numbers(log) == list(range(7, 3_000, KEYS))
         await fill(log, 2_000, 3_000)
         await settled(log)
-        await until(lambda: 8 * 5_000 < sum(each.stat().st_size for each in files(tmp_path)) < 9 * 5_000)
+        await until(lambda: 8 * 5_000 < sum(len(read_if_there(each)) for each in files(tmp_path)) < 9 * 5_000)
     with counting_scans() as scan:
         async with opened(tmp_path) as log:
             assert await numbers(log, 8) == list(range(8, 5_000, KEYS))
             assert await log.read_last("t", b"unknown") is None
+    assert not scan.called
+
+
+async def test_a_replay_scans_no_records_that_a_later_file_covers(tmp_path, monkeypatch):
+    """A file is used only when its last entry is applied, but its first records are replayed before that."""
+    monkeypatch.setattr(upkeep, "PENDING_S", math.inf)
+    async with opened(tmp_path) as log:
+        await log.create_topic("t")
+        await fill(log, 200)
+        await numbers(log)
+        await fill(log, 100, 200)
+        await fill(log, 100, 300)
+        topic_id = (await settled(log)).topic.topic_id
+    apply, run_once, turns = Applier._apply, upkeep.Upkeep.run_once, []
+    deadline = Deadline.after(20 * UNIT_S)
+
+    def is_midway(topic):
+        return topic is not None and topic.partitions[0].next_offset == 300
+
+    async def count_turn(self, **options):
+        was_midway = is_midway(self.index.topic)
+        has_more = await run_once(self, **options)
+        turns.append(was_midway)
+        return has_more
+
+    def apply_after_a_turn(self, index):
+        if is_midway(self._machine.topics.with_id(topic_id)) and not any(turns) and not deadline.is_over:
+            self._wake()
+            return None
+        return apply(self, index)
+
+    monkeypatch.setattr(upkeep.Upkeep, "run_once", count_turn)
+    monkeypatch.setattr(Applier, "_apply", apply_after_a_turn)
+    with counting_scans() as scan:
+        async with opened(tmp_path) as log:
+            assert await numbers(log) == list(range(7, 400, KEYS))
+    assert any(turns)
     assert not scan.called
 
 
@@ -135,13 +186,6 @@ async def test_a_redaction_erases_the_hashes_of_its_records(tmp_path, is_missed)
             await until(lambda: not any(needle in read_if_there(each) for each in files(tmp_path)))
             assert await numbers(log) == list(range(7, 1_000, KEYS))
         assert scan.called == is_missed
-
-
-def read_if_there(path):
-    try:
-        return path.read_bytes()
-    except FileNotFoundError:
-        return b""
 
 
 async def test_a_file_from_another_history_of_the_log_is_not_used(tmp_path):
