@@ -124,6 +124,16 @@ def stored(client, topic):
         return [each.value for each in sorted(consumer, key=lambda each: each.partition)]
 
 
+def first_attempts(queue, count):
+    """Acknowledge jobs, and return their values by offset, because a queue keeps no order."""
+    values = {}
+    for job in itertools.islice(queue, count):
+        assert job.attempt == 1
+        values[job.record.offset] = job.value
+        job.ack()
+    return [values[offset] for offset in sorted(values)]
+
+
 def random_values(count, size):
     return [os.urandom(size) for _ in range(count)]
 
@@ -143,9 +153,7 @@ def test_everyday_calls_carry_more_than_a_stream_may(proxies, name, fast_wire):
         with client.queue(new_topic(client), group=f"{topic}.jobs") as queue:
             for value in values:
                 queue.send(value)
-            for value, job in zip(values, queue, strict=False):
-                assert job.value == value
-                job.ack()
+            assert first_attempts(queue, 4) == values
         with client.table(new_topic(client)) as table:
             for value in values:
                 table.put(b"key", value)
@@ -229,9 +237,7 @@ def test_members_outlive_streams_that_reach_the_limit(proxies):
                 consumer.commit()
         resets = proxies["small"].log.read_text().count("/Join")
         with client.queue(topic, group=f"{topic}.jobs") as queue:
-            for value, job in zip(values, queue, strict=False):
-                assert (job.value, job.attempt) == (value, 1)
-                job.ack()
+            assert first_attempts(queue, len(values)) == values
     assert 0 < resets < proxies["small"].log.read_text().count("/Join")
 
 
