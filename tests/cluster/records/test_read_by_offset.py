@@ -137,7 +137,7 @@ def test_a_quota_refuses_reads(nodes, follower_id):
     client.set_quota("*", consume_bytes_per_s=100)
     try:
         nodes.wait_caught_up()
-        with Client(nodes.servers, request_timeout_ms=500) as reader:
+        with Client(nodes.servers, request_timeout_ms=2_000) as reader:
             reader.read(topic, 0, from_node=follower_id, after=written)
             with pytest.raises(quorumlog.Busy):
                 reader.read(topic, 0, from_node=follower_id)

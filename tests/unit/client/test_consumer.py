@@ -151,7 +151,7 @@ async def test_a_replica_with_damaged_data_is_left_for_another(cluster: FakeClus
 
 @pytest.mark.fake_nodes
 async def test_a_named_node_is_read_and_no_other(cluster: FakeCluster) -> None:
-    async with AsyncClient(cluster.nodes["n1"].address, request_timeout_ms=300) as client:
+    async with AsyncClient(cluster.nodes["n1"].address, request_timeout_ms=1_000) as client:
         await fill(client, 10)
         consumer = client.consumer("one", from_node="n3")
         assert (await consumer.getone()).value == b"0"

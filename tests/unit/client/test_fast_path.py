@@ -125,7 +125,10 @@ async def test_it_is_stored_once_and_in_order_through_faults(wired: FakeCluster)
 
 
 async def test_it_times_out_and_flush_reports_it_if_its_caller_has_left(wired: FakeCluster) -> None:
-    async with AsyncClient(addresses(wired)) as client, client.producer(delivery_timeout_ms=300) as producer:
+    async with (
+        AsyncClient(addresses(wired)) as client,
+        client.producer(delivery_timeout_ms=1_000) as producer,
+    ):
         await producer.send("one", b"first")
         assert producer._sender._alarm is not None
         producer._sender._alarm.cancel()

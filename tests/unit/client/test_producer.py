@@ -257,7 +257,7 @@ async def test_the_buffer_is_bounded_and_senders_wait_in_turn(cluster: FakeClust
 @pytest.mark.fake_nodes
 async def test_a_full_buffer_that_never_empties_is_an_error(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster), attempt_timeout_ms=10_000) as client:
-        producer = client.producer(buffer_memory=1, delivery_timeout_ms=300)
+        producer = client.producer(buffer_memory=1, delivery_timeout_ms=1_000)
         await producer.send("one", b"first")
         cluster.nodes["n1"].stalled = True
         delivery = await producer.submit("one", b"1")

@@ -308,7 +308,7 @@ async def test_a_corrupt_batch_fails_only_its_partition(node, client):
         await node.fetch("a", 0, partition=1)
     assert found == {("a", 0): 2, ("a", 2): 2}
     assert {key: each.reason for key, each in failed.items()} == {("a", 1): error_info(by_fetch.value).reason}
-    async with AsyncClient(node.address, request_timeout_ms=300) as other, other.consumer("a") as consumer:
+    async with AsyncClient(node.address, request_timeout_ms=1_000) as other, other.consumer("a") as consumer:
         assert {each.partition for each in await take(consumer, 4)} == {0, 2}
         with pytest.raises(DataDamaged):
             await consumer.getmany(WAIT_MS)

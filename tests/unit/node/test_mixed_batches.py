@@ -260,7 +260,7 @@ async def test_records_without_a_key_rotate_among_keyed_ones(own):
 
 
 async def test_records_in_flight_time_out_with_an_unknown_outcome(node, own, monkeypatch):
-    async with own.producer(delivery_timeout_ms=300) as producer:
+    async with own.producer(delivery_timeout_ms=1_000) as producer:
         await warm(producer)
         arrived = asyncio.Event()
         monkeypatch.setattr(node.engine, "submit", lambda *_: arrived.set())

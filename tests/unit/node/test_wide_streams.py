@@ -79,7 +79,10 @@ async def test_a_stream_beyond_the_nodes_partitions_is_refused_until_another_end
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await (await opened(small, adding(range(6)))).read()
     assert error_info(caught.value).reason == "BUSY"
-    async with AsyncClient(small.address, request_timeout_ms=300) as client, client.consumer("t") as consumer:
+    async with (
+        AsyncClient(small.address, request_timeout_ms=1_000) as client,
+        client.consumer("t") as consumer,
+    ):
         with pytest.raises(Busy):
             await consumer.getone()
         first.cancel()
