@@ -9,6 +9,7 @@ import grpc
 import pytest
 
 from quorumlog.raft.base.errors import EXIT_DAMAGED
+from tests.support.cluster.disks import check_logs_are_equal
 from tests.support.load import Acknowledged, Load
 from tests.support.nodes import NodeCluster, StartCluster
 from tests.support.waiting import eventually
@@ -16,7 +17,6 @@ from tests.support.waiting import eventually
 TOPIC = "events"
 # So little that segments go while a test looks on.
 SETTINGS = {"log.segment_bytes": "64KiB", "log.segment_entries": 100, "log.retention_bytes": "64KiB"}
-SLOTS = slice(1024, 4096)  # of a log file's header page: the only part in which replicas may differ
 
 
 def test_a_node_that_was_stopped_while_retention_dropped_what_it_lacks(start_cluster: StartCluster) -> None:
@@ -139,33 +139,14 @@ def check_files_are_equal(cluster: NodeCluster) -> None:
     def ranges() -> set[tuple[int, int]]:
         return {log_range(cluster, node.node_id) for node in cluster}
 
-    def is_level() -> bool:
-        # The files of dropped segments go a moment after the entries.
-        return len(ranges()) == 1 and len({frozenset(_log_names(node.data)) for node in cluster}) == 1
-
-    eventually(is_level, "all keep the same entries, and no other files", 60)
-    cluster.kill_all()
-    first, *others = [_files(node.data) for node in cluster]
+    eventually(lambda: len(ranges()) == 1, "all keep the same entries", 60)
+    check_logs_are_equal(cluster)
+    first, *others = [_views_and_states(node.data) for node in cluster]
     for files in others:
-        assert {name for name in files if name.endswith(".log")} == {
-            name for name in first if name.endswith(".log")
-        }
-        for name in files.keys() & first.keys():  # of views and states the newest may be on its way
+        for name in files.keys() & first.keys():  # the newest may be on its way
             assert files[name] == first[name], f"{name} differs between nodes"
 
 
-def _log_names(data: Path) -> set[str]:
-    return {path.name for path in (data / "group-0" / "log").glob("*.log")}
-
-
-def _files(data: Path) -> dict[str, bytes]:
-    files = {}
-    for path in (data / "group-0" / "log").iterdir():
-        if path.suffix in (".log", ".view", ".state"):
-            content = bytearray(path.read_bytes())
-            if path.suffix == ".log":
-                content[SLOTS] = b""
-                content = content.rstrip(b"\0")  # preallocated space
-            files[path.name] = bytes(content)
-    assert files, f"no segments in {data}"
-    return files
+def _views_and_states(data: Path) -> dict[str, bytes]:
+    paths = (data / "group-0" / "log").iterdir()
+    return {path.name: path.read_bytes() for path in paths if path.suffix in (".view", ".state")}

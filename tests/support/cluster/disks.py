@@ -16,38 +16,47 @@ import pytest
 from quorumlog.proto import service_pb2
 from tests.support.nodes import NodeCluster
 from tests.support.smalldisk import SmallDisk
-from tests.support.waiting import UNIT_S
+from tests.support.waiting import UNIT_S, eventually
 
 # Small, so that segments roll, are sealed and are replayed within a test.
 SMALL_SEGMENTS = {"log.segment_bytes": "256KiB", "log.segment_entries": 200}
-SEGMENT_HEADER_BYTES = 4096
+_SLOTS = slice(1024, 4096)  # of a log file's header page: the only part in which replicas may differ
 DISK_BYTES = 48 << 20
 TOPIC = "events"
 
 
 def check_logs_are_equal(cluster: NodeCluster) -> None:
-    """Kill the nodes when all have the same entries, and check that their segments have the same bytes.
+    """Kill the nodes when all have the same entries and log files, and check that these have the same bytes.
 
-    The header page differs on purpose: it says how far this node's disk was synced. The leader may append
-    another entry while the nodes are killed: of the last segment, only what all have is compared.
+    Until the kill, the leader may append entries of its own, and retention may delete files. So the segment
+    that was active is compared as far as all nodes have written it, and a deleted one is not compared.
     """
     raft_index = max(status.commit_index for name in cluster.running if (status := cluster.status(name)))
     cluster.wait_until_applied(raft_index)
+
+    def names_if_equal() -> list[str] | None:
+        first, *others = [sorted(path.name for path in _log_files(node.data)) for node in cluster]
+        return first if all(names == first for names in others) else None
+
+    names = eventually(names_if_equal, "all nodes have the same log files", 60)
     cluster.kill_all()  # stopped gracefully, the last two could still elect one, which adds an entry
-    first, *others = [_segments(node.data) for node in cluster]
-    last = max(first)
-    for segments in others:
-        assert sorted(segments) == sorted(first)
-        for name, frames in segments.items():
-            common = min(len(frames), len(first[name])) if name == last else None
-            assert frames[:common] == first[name][:common], f"segment {name} differs between nodes"
+    logs = [{path.name: _replicated_bytes(path) for path in _log_files(node.data)} for node in cluster]
+    assert all(names[-1] in log for log in logs)
+    for name in names:
+        copies = [log[name] for log in logs if name in log]
+        common = min(map(len, copies)) if name == names[-1] else None
+        assert len({copy[:common] for copy in copies}) <= 1, f"segment {name} differs between nodes"
 
 
-def _segments(data: Path) -> dict[str, bytes]:
-    """Frames by segment file; the space that was only preallocated is zeros."""
-    files = sorted(data.glob("group-0/log/*.log"))
-    assert files, f"no segments in {data}"
-    return {file.name: file.read_bytes()[SEGMENT_HEADER_BYTES:].rstrip(b"\0") for file in files}
+def _log_files(data: Path) -> Iterator[Path]:
+    return data.glob("group-0/log/*.log")
+
+
+def _replicated_bytes(path: Path) -> bytes:
+    """A log file without the slots of its header page, and without the zeros of preallocated space."""
+    data = bytearray(path.read_bytes())
+    del data[_SLOTS]
+    return bytes(data.rstrip(b"\0"))
 
 
 def sealed_logs(cluster: NodeCluster, node_id: str) -> list[Path]:
