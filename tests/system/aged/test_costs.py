@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -25,8 +24,8 @@ def measure(directory, files):
 
 @pytest.fixture(scope="module")
 def costs(tmp_path_factory):
-    with ThreadPoolExecutor() as pool:
-        return list(pool.map(measure, map(tmp_path_factory.mktemp, ("few", "many")), (FEW, MANY)))
+    # Not in parallel: both processes draw from this worker's ports, and could choose the same one.
+    return [measure(tmp_path_factory.mktemp("costs"), files) for files in (FEW, MANY)]
 
 
 @pytest.mark.parametrize("kind", SLACK)
