@@ -36,8 +36,9 @@ async def stuck(node: LocalNode, method: str, count: int = 1) -> RawHttp2:
         FETCH: service_pb2.FetchRequest(topic="orders"),
     }
     connection = await asyncio.to_thread(RawHttp2, node.address, window=0)
-    for _ in range(count):
-        await asyncio.to_thread(connection.call, method, request[method].SerializeToString())
+    with contextlib.suppress(ConnectionError):  # a full budget disconnects it before the last calls
+        for _ in range(count):
+            await asyncio.to_thread(connection.call, method, request[method].SerializeToString())
     return connection
 
 
