@@ -74,10 +74,10 @@ class Network:
         config, runner = self._config, services.runner
         budget = ResponseBudget(config.limits.write_timeout_s, self._disconnect, raft_group.sizes.responses)
         grpc_listener = GrpcListener(self._port, runner, raft_group, budget)
-        listeners: list[Listener] = [grpc_listener]
         pipelines = PipelineServer(runner, services.admission.memory, config.limits.concurrent_calls)
         new_call = partial(GrpcCall, budget=budget, runner=runner)
-        listeners.append(ForwardingListener(self._port.server, pipelines, new_call, self._is_member))
+        forwarding = ForwardingListener(self._port.server, pipelines, new_call, self._is_member)
+        listeners: list[Listener] = [forwarding, grpc_listener]  # they stop in this order
         view = ExternalView(raft_group.consensus)
         if self._external is not None:
             grpc_listener.add_external(self._external, view)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from typing import Final
 
 import grpc
 
@@ -15,6 +16,9 @@ from quorumlog.node.requests.refusal_table import refused_for
 from quorumlog.node.security.access import Access
 from quorumlog.proto.methods import Method
 from quorumlog.proto.pipeline import PIPELINE
+
+# A follower ends its stream within a few round trips. One that is stalled must not keep the port open.
+_DRAIN_S: Final = 1.0
 
 
 class ForwardingListener:
@@ -44,7 +48,11 @@ class ForwardingListener:
         self._pipelines.drain()
 
     async def stop(self, grace_s: float) -> None:
-        """Do nothing: GrpcListener waits for the streams."""
+        """Wait until no forwarded call is on its way. This must end before GrpcListener stops the server.
+
+        A stopping server cancels the calls that it has not started, and their outcome would be unknown.
+        """
+        await self._pipelines.wait_drained(min(grace_s, _DRAIN_S))
 
     async def _handle(self, _requests: object, context: Context) -> None:
         stream = self._new_call(context)

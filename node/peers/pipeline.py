@@ -14,7 +14,8 @@ from __future__ import annotations
 import asyncio
 import enum
 import itertools
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -60,6 +61,7 @@ class Pipeline:
 
     def __init__(self, channel: grpc.aio.Channel, leader_id: str | None) -> None:
         self.channel = channel
+        self.leader_is_stopping = False
         self._leader_id = leader_id
         self._loop = asyncio.get_running_loop()
         self._state = _State.OPENING
@@ -69,6 +71,7 @@ class Pipeline:
         self._cancelled: list[int] = []  # the leader does not know of these yet
         self._lacks_memory = False  # nor of this
         self._unacknowledged = 0
+        self._unary_count = 0
         self._may_send = asyncio.Event()
         self._opened_s = self._loop.time()
         self._ageing = self._loop.call_later(_AGE_S_MAX, self.drain)
@@ -86,7 +89,7 @@ class Pipeline:
     @property
     def needs_replacing(self) -> bool:
         """Whether it takes no more calls, and it is time to open another."""
-        if self._state in (_State.OPEN, _State.OPENING):
+        if self._state in (_State.OPEN, _State.OPENING) or self.leader_is_stopping:
             return False
         return self._loop.time() >= self._opened_s + _REOPEN_S
 
@@ -105,6 +108,16 @@ class Pipeline:
             timer.cancel()
             self._forget(number)
 
+    @contextmanager
+    def kept_open(self) -> Iterator[None]:
+        """Keep the stream open during a unary call, so that a stopping leader waits for that call too."""
+        self._unary_count += 1
+        try:
+            yield
+        finally:
+            self._unary_count -= 1
+            self._close_if_drained()
+
     def report_scarcity(self) -> None:
         """Tell the leader that requests wait here for memory that relayed streams hold."""
         self._lacks_memory = True
@@ -117,7 +130,10 @@ class Pipeline:
             return
         self._state = _State.DRAINING
         self._fail_unsent()
-        if not self._sent:
+        self._close_if_drained()
+
+    def _close_if_drained(self) -> None:
+        if self._state is _State.DRAINING and not self._sent and not self._unary_count:
             self._close()
 
     def _expire(self, number: int) -> None:
@@ -131,8 +147,7 @@ class Pipeline:
         if self._sent.pop(number, None) is not None:
             self._cancelled.append(number)
             self._wake_sender()
-        if self._state is _State.DRAINING and not self._sent:
-            self._close()
+        self._close_if_drained()
 
     def _wake_sender(self) -> None:
         if self._unacknowledged < WINDOW and (self._unsent or self._cancelled or self._lacks_memory):
@@ -176,6 +191,7 @@ class Pipeline:
                 for outcome in message.outcomes:
                     self._resolve(outcome)
                 if message.is_draining:
+                    self.leader_is_stopping = True
                     self.drain()
                 elif self._state is _State.OPENING:
                     self._state = _State.OPEN

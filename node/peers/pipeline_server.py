@@ -15,7 +15,7 @@ from typing import Final, TypeAlias
 
 from google.protobuf.message import DecodeError
 
-from quorumlog.node.base.refusal import Refusal, shutting_down
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.signal import Signal
 from quorumlog.node.logs.request import begin_forwarded_request, note_message
 from quorumlog.node.machine.result import Refused
@@ -46,17 +46,18 @@ class PipelineServer:
         self.call_count = 0
         self.is_draining = False
         self._sessions: dict[_Session, None] = {}  # in order of arrival
+        self._all_ended = Signal()
 
     async def serve(self, stream: StreamCall, authorize: Authorize | None) -> None:
         """Serve a stream until it ends. `authorize` is None without TLS. Raises Refusal."""
-        if self.is_draining:
-            raise shutting_down()
         session = _Session(self, stream, authorize)
         self._sessions[session] = None
         try:
             await session.run()
         finally:
             del self._sessions[session]
+            if not self._sessions:
+                self._all_ended.fire()
 
     def admit(self, method_number: int) -> Method:
         """Count a call as in flight until `end_call`, and return its method. Raises Refusal."""
@@ -73,10 +74,15 @@ class PipelineServer:
         self.call_count -= 1
 
     def drain(self) -> None:
-        """Tell the followers to end their streams, and refuse new ones. Every call still gets its outcome."""
+        """Tell the followers to end their streams, including new ones. Every call still gets its outcome."""
         self.is_draining = True
         for session in self._sessions:
             session.must_send.set()
+
+    async def wait_drained(self, timeout_s: float) -> None:
+        """After `drain`, wait until the followers have ended their streams, or until the timeout."""
+        if self._sessions:
+            await self._all_ended.wait(self._all_ended.count, timeout_s)
 
 
 class _Session:

@@ -3,6 +3,8 @@
 - The leader executes the write. Any other node forwards the request's bytes to it. The receiver never
   forwards them again, so there are no loops.
 - Small writes share one stream (pipeline.py) while it is open. Any other request is a unary call.
+- Once the leader has said on that stream that it is stopping, writes wait for its successor. The stream stays
+  open until the unary calls in flight have ended too, because the leader keeps serving until then.
 - A write that was certainly not applied (the leader just changed, or there was no connection) is retried
   until the deadline, on a leader change or after a short pause. One that may have been applied never is.
 - Without a leader, a write waits for the duration of two elections, then gets NO_LEADER.
@@ -161,6 +163,8 @@ class Router:
         channel = await self._channels.ready(self._leader_address(), min(left_s, _CONNECT_S))
         if channel is None:
             raise Refusal(Reason.NO_LEADER, f"cannot reach the leader {leader_id} at its client address")
+        if self._pipeline is not None and self._pipeline.leader_is_stopping:
+            raise Refusal(Reason.NO_LEADER, f"the leader {leader_id} is stopping")
         call.writes.begin()
         try:
             return await self._send(channel, leader_id, method, raw, call, left_s)
@@ -181,12 +185,13 @@ class Router:
         tracer = self._tracer
         try:
             with nullcontext(raw) if tracer is None else tracer.forwarding(method, raw) as sent:
-                if method.is_pipelined and len(sent) <= _PIPELINED_BYTES_MAX and not self._is_stopping:
+                if method.is_pipelined and not self._is_stopping:
                     pipeline = self._pipeline_on(channel, leader_id)
-                    if pipeline.is_open:
+                    if pipeline.is_open and len(sent) <= _PIPELINED_BYTES_MAX:
                         return await pipeline.call(method, sent, call, left_s)
                 send: UnaryCallable = channel.unary_unary(method)
-                return bytes(await send(sent, timeout=left_s, metadata=forwarded(call)))
+                with nullcontext() if self._pipeline is None else self._pipeline.kept_open():
+                    return bytes(await send(sent, timeout=left_s, metadata=forwarded(call)))
         except grpc.aio.AioRpcError as error:
             raise leader_refusal(error) or no_response_refusal(error, leader_id) from error
 

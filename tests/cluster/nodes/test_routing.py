@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from itertools import chain
 
 import grpc
 import pytest
@@ -67,27 +68,32 @@ def test_the_leader_takes_what_shall_not_be_forwarded(cluster: NodeCluster) -> N
     assert (result.base_offset, result.HasField("failure")) == (0, False)
 
 
-def test_no_forwarded_write_loses_its_outcome_when_the_leader_stops(start_cluster: StartCluster) -> None:
+@pytest.mark.parametrize("size", [5, 40_000], ids=["on the stream", "unary"])
+def test_no_forwarded_write_loses_its_outcome_when_the_leader_stops(
+    start_cluster: StartCluster, size: int
+) -> None:
     cluster = start_cluster(settings={"limits.shutdown_grace": "1h"})
     leader = cluster.wait_for_leader()
     cluster.replica(leader).create_topic(TOPIC)
-    offsets = []
+    offsets = {name: [] for name in cluster.followers()}
     stopped = threading.Event()
 
-    def write(replica) -> None:
+    def write(name) -> None:
+        replica = cluster.replica(name)
         while not stopped.is_set():
             try:
-                offsets.append(replica.produce(TOPIC, [b"value"]).base_offset)
+                offsets[name].append(replica.produce(TOPIC, [bytes(size)]).base_offset)
             except grpc.RpcError as error:
                 if error_info(error)[0] != "NO_LEADER":  # an election can be slow on a busy machine
                     raise
 
-    with ThreadPoolExecutor(8) as pool:
-        writers = [pool.submit(write, cluster.replica(name)) for name in cluster.followers() * 4]
+    with ThreadPoolExecutor(32) as pool:
+        writers = [pool.submit(write, name) for name in [*offsets] * 16]
         try:
-            eventually(lambda: len(offsets) > 100, "writes are forwarded")
+            eventually(lambda: min(map(len, offsets.values())) > 50, "both followers forward writes")
             cluster.stop(leader)
         finally:
             stopped.set()
-    assert [writer.exception() for writer in writers] == [None] * 8
-    assert sorted(offsets) == list(range(len(offsets)))
+    assert [writer.exception() for writer in writers] == [None] * 32
+    acknowledged = sorted(chain(*offsets.values()))
+    assert acknowledged == list(range(len(acknowledged)))

@@ -10,6 +10,7 @@ import grpc
 import pytest
 
 from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.grpc import forwarding as forwarding_module
 from quorumlog.node.grpc.forwarding import ForwardingListener
 from quorumlog.node.logs.request import current_ids
 from quorumlog.node.peers import pipeline as pipeline_module
@@ -289,7 +290,76 @@ async def test_a_stopping_node_finishes_the_calls_and_then_the_stream_ends(piped
     leader.engine.release()
     assert (await write).results[0].base_offset == 0
     await until(lambda: not server_of(leader)._sessions, pause_s=0)
-    assert (await follower.produce(batch_of("orders"))).base_offset == 1
+
+
+async def test_a_stopping_follower_still_forwards_writes(piped):
+    _, follower = piped
+    follower.node._parts.router.stop()
+    assert (await follower.produce(batch_of("orders"))).base_offset == 0
+
+
+@pytest.mark.parametrize("size", [1, 33 * 1024], ids=["small", "large"])
+async def test_writes_wait_for_the_successor_of_a_stopping_leader(scripted, node, size, monkeypatch):
+    leader, follower = scripted
+    router, pipeline = follower.node._parts.router, pipeline_of(follower)
+    monkeypatch.setattr(pipeline_module, "_REOPEN_S", 0)
+    await leader.say(is_draining=True)
+    await until(lambda: not pipeline.is_open, pause_s=0)
+    router._report_scarcity()  # it must not replace the stream, which has the leader's notice
+    with monkeypatch.context() as patch:
+        patch.setattr(router, "_write_timeout_s", 0.05)
+        assert await reason_of(send(follower, bytes(size))) == "NO_LEADER"
+
+    async def answer(request, call):
+        return b"successor"
+
+    node.node.services.runner.handlers[Method.PRODUCE] = answer
+    write = send(follower, bytes(size))
+    await until(lambda: follower.admission.memory.used_bytes, pause_s=0)
+    follower.engine.follow("n3", node.address)
+    assert await write == b"successor"
+
+
+async def test_a_large_write_opens_the_stream_and_keeps_it_open_until_its_outcome(pair):
+    leader, follower = pair
+    may_answer = asyncio.Event()
+
+    async def answer(request, call):
+        await may_answer.wait()
+        return b"late"
+
+    leader.node.services.runner.handlers[Method.PRODUCE] = answer
+    write = send(follower, bytes(33 * 1024))
+    await until(lambda: server_of(leader)._sessions, pause_s=0)
+    server_of(leader).drain()
+    await until(lambda: pipeline_of(follower).leader_is_stopping, pause_s=0)
+    assert not pipeline_of(follower)._stream.done()
+    may_answer.set()
+    assert await write == b"late"
+    await until(lambda: not server_of(leader)._sessions, pause_s=0)
+
+
+async def test_a_stopping_leader_answers_unary_calls_until_the_streams_have_ended(start_node, monkeypatch):
+    monkeypatch.setattr(forwarding_module, "_DRAIN_S", 3600)
+    leader = await start_node("n1", limits__shutdown_grace="1h")
+    stream = await send_calls(leader)
+    stopping = asyncio.create_task(leader.node.stop())
+    try:
+        await until(lambda: server_of(leader).is_draining, pause_s=0)
+        for _ in range(20):
+            assert await reason_of(send(leader)) in ("BAD_REQUEST", "SHUTTING_DOWN")
+        assert not stopping.done()
+    finally:
+        stream.cancel()
+        await stopping
+
+
+async def test_a_stream_that_opens_during_the_leader_s_stop_gets_the_notice(pair):
+    leader, follower = pair
+    server_of(leader).drain()
+    await send(follower).code()
+    await until(lambda: pipeline_of(follower).leader_is_stopping, pause_s=0)
+    assert not pipeline_of(follower).is_open
 
 
 async def test_an_idle_stream_does_not_delay_the_leader_s_stop(start_node):
