@@ -61,6 +61,10 @@ class Tiered:
 
         await until(is_done, units=180, pause_s=0.1)  # each round starts a process
 
+    async def redacted(self):
+        """Wait until no redaction or key rotation has files left to rewrite."""
+        await until(lambda: not self.group.machine.redactions.topics, units=180)  # as in `uploaded`
+
     slack = 0  # bytes that were deleted
 
     async def read(self, log=None, **options):

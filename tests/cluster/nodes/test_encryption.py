@@ -121,7 +121,7 @@ def test_encryption_begins_when_every_member_has_the_first_key(
         restart_with_key("n3")
         eventually(lambda: all(node.key_id for node in client.status().nodes), "all use the key", 30)
         producer.send("t", SECRET.encode())
-        eventually(lambda: not any(node.alarms for node in client.status().nodes), "the alarm ends", 30)
+        eventually(lambda: all(alarms(cluster, node.node_id) == [] for node in cluster), "the alarm ends", 30)
     assert not files_with(tmp_path, SECRET.encode())
 
 

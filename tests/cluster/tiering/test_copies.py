@@ -151,7 +151,7 @@ async def test_a_rolled_back_cluster_finds_successors_and_keeps_newer_objects(ti
         tiered.slack = snapshot.slack = 8000
         await tiered.send(60)
         await tiered.uploaded()
-        await until(lambda: not tiered.group.machine.redactions.topics)
+        await tiered.redacted()
     newer = tiered.keys() - objects
     assert objects - tiered.keys()
     async with snapshot.running():
@@ -182,7 +182,7 @@ async def test_a_redaction_spares_released_objects_without_its_record(tiered):
     await until(lambda: tiered.custody.keeper.ledger.released)
     for offset, is_kept in ((122, True), (0, False)):
         await tiered.log.redact("events", 0, offset)
-        await until(lambda: not tiered.group.machine.redactions.topics, units=180)
+        await tiered.redacted()
         assert (first in tiered.keys(".data"), tiered.is_stored(b"<record %d>" % offset)) == (is_kept, False)
 
 

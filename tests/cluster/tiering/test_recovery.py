@@ -168,7 +168,7 @@ async def test_the_bucket_alone_restores_the_uploaded_records(tiered, tmp_path, 
         assert await restored.read() == expected
         assert (await restored.log.describe_topic("events")).retention_ms == 30 * 86_400_000
         await restored.log.adopt_objects()
-        await until(lambda: not restored.group.machine.redactions.topics)
+        await restored.redacted()
         assert await restored.read() == expected
     assert objects <= tiered.keys("")
     again = await restore(tiered.url, tiered.other(tmp_path / "again"))
@@ -213,7 +213,7 @@ async def test_a_reset_keeps_the_remote_records_in_the_bucket(tiered, tmp_path):
         assert await new.read() == new.expected(2, without={7})
         await new.send(60)
         await new.log.adopt_objects()
-        await until(lambda: not new.group.machine.redactions.topics)
+        await new.redacted()
         assert not new.is_stored(b"<record 7>")
         assert await new.read() == new.expected(2, without={7})
 

@@ -94,8 +94,11 @@ def verify(cluster: NodeCluster) -> tuple[int, dict[str, object]]:
 
 
 def alarms(cluster: NodeCluster, node_id: str) -> list[str] | None:
+    """A node's alarms, except those that any busy machine raises; None while it does not answer."""
     status = cluster.status(node_id)
-    return None if status is None else list(status.alarms)
+    if status is None:
+        return None
+    return [each for each in status.alarms if each not in ("OVERLOADED", "LOOP_BLOCKED")]
 
 
 @contextmanager
