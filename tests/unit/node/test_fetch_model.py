@@ -17,7 +17,14 @@ from unittest.mock import patch
 import pytest
 
 import quorumlog
-from quorumlog.client import InvalidRequest, OffsetOutOfRange, ProducerRecord, QuorumlogError, UnknownTopic
+from quorumlog.client import (
+    DeletesMissed,
+    InvalidRequest,
+    OffsetOutOfRange,
+    ProducerRecord,
+    QuorumlogError,
+    UnknownTopic,
+)
 from quorumlog.client.admin.tiering import order_repair
 from quorumlog.client.aio import connection_of
 from quorumlog.client.connection.endpoints import Target
@@ -254,6 +261,19 @@ class Consuming:
         except OffsetOutOfRange as error:
             await self._skip_gap(error)
             return True
+        except DeletesMissed as error:
+            await self._start_over(error.metadata["topic"], int(error.metadata["partition"]))
+            return True
+
+    async def _start_over(self, *key):
+        """Check that a tombstone ahead of the consumer is gone, and read its partition again."""
+        self.model.reached["missed tombstones"] += 1
+        await self.model.look()
+        stored, position = self.places[key].stored, self.places[key].offset
+        gone = [stored.records[offset] for offset in stored.gone_at if offset >= position]
+        assert any(each.value is None for each in gone), f"{key}: no tombstone from {position} on is gone"
+        self.places[key] = Place(self.model, stored, stored.start)
+        await self.consumer.seek_to_beginning(key)
 
     async def _skip_gap(self, error):
         """Seek past deleted records in each partition that the error may be about. It names no topic."""
