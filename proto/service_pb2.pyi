@@ -1895,7 +1895,7 @@ class DescribeGroupRequest(_message.Message):
     def __init__(self, group: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ..., with_jobs: bool = ..., with_redriven: bool = ...) -> None: ...
 
 class DescribeGroupResponse(_message.Message):
-    __slots__ = ("name", "group_id", "settings", "generation", "members", "partitions", "events", "token", "kind", "dead_letters", "given_up", "unsubscribed_delayed", "jobs", "redriven")
+    __slots__ = ("name", "group_id", "settings", "generation", "members", "partitions", "events", "token", "kind", "dead_letters", "given_up", "unsubscribed_delayed", "jobs", "redriven", "is_assigning")
     NAME_FIELD_NUMBER: _ClassVar[int]
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
@@ -1910,6 +1910,7 @@ class DescribeGroupResponse(_message.Message):
     UNSUBSCRIBED_DELAYED_FIELD_NUMBER: _ClassVar[int]
     JOBS_FIELD_NUMBER: _ClassVar[int]
     REDRIVEN_FIELD_NUMBER: _ClassVar[int]
+    IS_ASSIGNING_FIELD_NUMBER: _ClassVar[int]
     name: str
     group_id: int
     settings: _entry_pb2.GroupSettings
@@ -1924,7 +1925,8 @@ class DescribeGroupResponse(_message.Message):
     unsubscribed_delayed: int
     jobs: Figures.Queue
     redriven: _containers.RepeatedCompositeFieldContainer[JobRange]
-    def __init__(self, name: _Optional[str] = ..., group_id: _Optional[int] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ..., generation: _Optional[int] = ..., members: _Optional[_Iterable[_Union[_entry_pb2.GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., events: _Optional[_Iterable[_Union[GroupHappening, _Mapping]]] = ..., token: _Optional[bytes] = ..., kind: _Optional[_Union[_entry_pb2.GroupKind, str]] = ..., dead_letters: _Optional[str] = ..., given_up: _Optional[_Iterable[_Union[GivenUpRecords, _Mapping]]] = ..., unsubscribed_delayed: _Optional[int] = ..., jobs: _Optional[_Union[Figures.Queue, _Mapping]] = ..., redriven: _Optional[_Iterable[_Union[JobRange, _Mapping]]] = ...) -> None: ...
+    is_assigning: bool
+    def __init__(self, name: _Optional[str] = ..., group_id: _Optional[int] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ..., generation: _Optional[int] = ..., members: _Optional[_Iterable[_Union[_entry_pb2.GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., events: _Optional[_Iterable[_Union[GroupHappening, _Mapping]]] = ..., token: _Optional[bytes] = ..., kind: _Optional[_Union[_entry_pb2.GroupKind, str]] = ..., dead_letters: _Optional[str] = ..., given_up: _Optional[_Iterable[_Union[GivenUpRecords, _Mapping]]] = ..., unsubscribed_delayed: _Optional[int] = ..., jobs: _Optional[_Union[Figures.Queue, _Mapping]] = ..., redriven: _Optional[_Iterable[_Union[JobRange, _Mapping]]] = ..., is_assigning: bool = ...) -> None: ...
 
 class GivenUpRecords(_message.Message):
     __slots__ = ("topic", "dead", "expired", "redriven")

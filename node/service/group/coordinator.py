@@ -7,7 +7,7 @@ changed, the state machine refuses the operation, and the group is evaluated aga
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Final
 
@@ -290,29 +290,14 @@ class Coordinator:
         if stalled := self._stalled.get(group.group_id):
             read = {topic_id: _eligible(group, topic_id, read[topic_id], stalled) for topic_id in read}
         if group.kind == entry_pb2.GROUP_QUEUE:  # members share each partition, so it only needs a start
-            return dict.fromkeys(self._unread(group, read), 0)
+            return dict.fromkeys(self._subscribers.unread(group, read), 0)
         current = dict(_effective(group))
-        partitions = {topic_id: self._readable(group, topic_id) for topic_id in read}
+        partitions = {topic_id: self._subscribers.readable(group, topic_id) for topic_id in read}
         assign = ASSIGNORS.get(group.assignor, ASSIGNORS["sticky"])
         wanted = assign(partitions, read, current)
         moves = {place: member for place, member in wanted.items() if current.get(place, 0) != member}
         moves |= {place: 0 for place in current if place not in wanted}
         return moves
-
-    def _unread(self, group: Group, topic_ids: Iterable[int]) -> Iterator[PartitionKey]:
-        """Yield the partitions in which a group has no offset."""
-        for topic_id in topic_ids:
-            ownership = group.topics.get(topic_id)
-            for partition in self._readable(group, topic_id):
-                if ownership is None or ownership.offset(partition) is None:
-                    yield topic_id, partition
-
-    def _readable(self, group: Group, topic_id: int) -> list[int]:
-        """List a topic's partitions, except where the group halted because unread records were deleted."""
-        topic = self._topics.with_id(topic_id)
-        assert topic is not None, f"cannot assign partitions of topic {topic_id}: it does not exist"
-        stopped = group.topics[topic_id].stopped_at if topic_id in group.topics else {}
-        return [number for number in range(len(topic.partitions)) if number not in stopped]
 
 
 def _remove(group: Group, member_ids: Sequence[int], reason: str) -> entry_pb2.Operation | None:

@@ -31,6 +31,7 @@ from quorumlog.node.requests.call import Call, Caller, WriteRouter, deadline_of,
 from quorumlog.node.service.authorization import hiding_names, require_queue_topics, sees_topic
 from quorumlog.node.service.group.queue.inspection import QueueInspection
 from quorumlog.node.service.group.requests import group_named, offsets_of, require_dead_letters, settings_of
+from quorumlog.node.service.group.subscribers import Subscribers
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import MAX_ATTEMPTS, SOUGHT
@@ -50,11 +51,14 @@ pb = service_pb2
 class GroupService:
     """Serves group requests. The leader makes changes; any node serves reads from its own state."""
 
-    def __init__(self, raft_group: RaftGroup, router: WriteRouter, queues: QueueInspection) -> None:
+    def __init__(
+        self, raft_group: RaftGroup, router: WriteRouter, queues: QueueInspection, subscribers: Subscribers
+    ) -> None:
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._router = router
         self._queues = queues
+        self._subscribers = subscribers
 
     @handles(Method.COMMIT_OFFSETS)
     async def commit(self, raw: bytes, call: Call) -> bytes:
@@ -153,6 +157,7 @@ class GroupService:
             kind=group.kind,
             dead_letters=self._name_of(group.settings.dead_letters),
             unsubscribed_delayed=unsubscribed_jobs(group, self._machine.topics)[1],
+            is_assigning=not group.is_classic and self._subscribers.is_waiting(group),
         )
         for topic_id, ownership in group.topics.items():
             if ownership.dead or ownership.expired or ownership.redriven:

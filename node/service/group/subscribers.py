@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from fnmatch import fnmatchcase
 
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.topics import Topic, Topics
+from quorumlog.proto import entry_pb2
 from quorumlog.proto.delays import PREFIX, topic_of
 
 
@@ -63,6 +64,35 @@ class Subscribers:
         if later is not None and group.members:
             subscribers[later.topic_id] = list(group.members)
         return subscribers
+
+    def readable(self, group: Group, topic_id: int) -> list[int]:
+        """List a topic's partitions, except where the group halted because unread records were deleted."""
+        topic = self._topics.with_id(topic_id)
+        assert topic is not None, f"cannot assign partitions of topic {topic_id}: it does not exist"
+        stopped = group.topics[topic_id].stopped_at if topic_id in group.topics else {}
+        return [number for number in range(len(topic.partitions)) if number not in stopped]
+
+    def unread(self, group: Group, topic_ids: Iterable[int]) -> Iterator[tuple[int, int]]:
+        """Yield the partitions of these topics in which a group has no offset, as (topic id, number)."""
+        for topic_id in topic_ids:
+            ownership = group.topics.get(topic_id)
+            for partition in self.readable(group, topic_id):
+                if ownership is None or ownership.offset(partition) is None:
+                    yield topic_id, partition
+
+    def is_waiting(self, group: Group) -> bool:
+        """Return whether a member subscribes to a partition that the leader has yet to assign.
+
+        The workers of a queue share each partition, so there it only needs an offset.
+        """
+        topic_ids = filter(self._topics.with_id, self.of(group))  # topics_changed() may still be due
+        if group.kind == entry_pb2.GROUP_QUEUE:
+            return any(self.unread(group, topic_ids))
+        return any(
+            topic_id not in group.topics or not group.topics[topic_id].owners[partition]
+            for topic_id in topic_ids
+            for partition in self.readable(group, topic_id)
+        )
 
     def matching(self, glob: str) -> list[int]:
         """Return the ids of the topics that a pattern matches."""

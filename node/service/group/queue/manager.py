@@ -185,8 +185,8 @@ class QueueManager:
         is_complete = self._dispatch(*found)
         if self._scheduling_problem(found[0]) or found[0].withholds_jobs(member.member_id, found[1]):
             return True
-        is_scheduling = self.scheduler.is_busy(member.group_id)
-        if not is_complete or is_scheduling or member.member_id in self._checking.values():
+        is_preparing = self.scheduler.is_busy(member.group_id) or self._subscribers.is_waiting(found[0].group)
+        if not is_complete or is_preparing or member.member_id in self._checking.values():
             raise Refusal(Reason.BUSY, "the leader has not finished dispatching the ready jobs; retry")
         return False
 

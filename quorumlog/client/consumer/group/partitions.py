@@ -153,9 +153,9 @@ class MemberPartitions:
     async def is_idle(self) -> bool:
         """Ask the leader to confirm that this consumer has nothing left to read. Raises Unavailable."""
         request = pb.DescribeGroupRequest(group=self.options.group, consistency=pb.CONSISTENCY_LINEARIZABLE)
-        partitions = (await self._connection.call(request)).partitions
-        since_s = asyncio.get_running_loop().time() - self._stream.joined_s
-        if not self._stream.is_open or (not partitions and since_s < _ASSIGNING_S):
+        described = await self._connection.call(request)
+        partitions, since_s = described.partitions, asyncio.get_running_loop().time() - self._stream.joined_s
+        if not self._stream.is_open or described.is_assigning or (not partitions and since_s < _ASSIGNING_S):
             return False
         # A member that died with the last leader keeps its partitions for a whole lease under the new one.
         held_s = self.options.session_timeout_ms / 1000 + _ASSIGNING_S if self._stream.joins > 1 else 0.0
