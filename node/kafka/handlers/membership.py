@@ -55,12 +55,17 @@ async def find_coordinator(call: KafkaCall, request: Fields) -> Fields:
     return {"coordinators": entries} if call.version >= 4 else entries[0]
 
 
-async def coordinating(call: KafkaCall, name: str) -> ClassicManager:
-    """Return the coordinator of Kafka groups. Raises if this node does not lead, or access is denied."""
+async def coordinating(
+    call: KafkaCall, name: str, not_ready: ErrorCode = ErrorCode.coordinator_load_in_progress
+) -> ClassicManager:
+    """Return the coordinator of Kafka groups. Raises if this node does not lead, or access is denied.
+
+    A new leader raises `not_ready` at first. For Heartbeat and SyncGroup, the default is fatal to aiokafka.
+    """
     call.caller.require_group(name)
     manager, consensus = call.context.services.classic, call.context.raft_group.consensus
     if not manager.is_ready and consensus.leader_id == consensus.node_id:
-        raise KafkaError(ErrorCode.coordinator_load_in_progress)
+        raise KafkaError(not_ready)
     manager.now_s()
     return manager
 
@@ -192,7 +197,7 @@ async def sync_group(call: KafkaCall, request: Fields) -> Fields:
 
 async def _sync(call: KafkaCall, request: Fields) -> Fields:
     name = request["group_id"]
-    manager = await coordinating(call, name)
+    manager = await coordinating(call, name, ErrorCode.coordinator_not_available)
     rebalancer = manager.rebalancer(name)
     member = current_member(rebalancer, request, request["generation_id"])
     protocol = {"protocol_type": rebalancer.protocol_type, "protocol_name": rebalancer.protocol}
@@ -213,7 +218,7 @@ async def heartbeat(call: KafkaCall, request: Fields) -> Fields | list[bytes]:
     """Renew a member's session, and report a rebalance in progress."""
 
     async def beat() -> None:
-        manager = await coordinating(call, request["group_id"])
+        manager = await coordinating(call, request["group_id"], ErrorCode.coordinator_not_available)
         rebalancer = manager.rebalancer(request["group_id"])
         member = current_member(rebalancer, request, request["generation_id"])
         rebalancer.heartbeat(member, manager.now_s())
