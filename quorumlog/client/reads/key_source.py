@@ -11,7 +11,6 @@ from quorumlog.client.base import errors
 from quorumlog.client.base.arguments import shown
 from quorumlog.client.base.records import Record
 from quorumlog.client.connection.connection import Connection
-from quorumlog.client.consumer.fetching.replica_choice import ReplicaChoice
 from quorumlog.client.consumer.options import ConsumerOptions
 from quorumlog.client.consumer.starts import LATEST, StartAt, parse_start
 from quorumlog.client.reads.key_paging import KeyRead
@@ -194,9 +193,8 @@ class KeySource:
     async def _follow(self) -> Fetched:
         connection = self._connection
         if self._stream is None:
-            choice = ReplicaChoice(connection, self._options.from_node)
             self._stream = follow_key(
-                connection, choice, lambda: self._new_read(_PAGE_RECORDS, self.position)
+                connection, self._options.from_node, lambda: self._new_read(_PAGE_RECORDS, self.position)
             )
         try:
             response = await anext(self._stream)

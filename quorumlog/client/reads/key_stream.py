@@ -27,19 +27,21 @@ class _Opened(NamedTuple):
 
 
 async def follow_key(
-    connection: Connection, choice: ReplicaChoice, next_read: Callable[[], KeyRead]
+    connection: Connection, from_node: str | None, next_read: Callable[[], KeyRead]
 ) -> AsyncGenerator[ConsumeRecordsResponse, None]:
     """Yield responses without end. `next_read` has the position after the last one, for a new stream.
 
     Only the opening of a stream raises. An error that ends a stream and persists also refuses the next one.
     """
+    choice = ReplicaChoice(connection, from_node)
     failures = 0  # streams in a row that had nothing but their first response
     while True:
         streams: list[ResponseStream] = []  # several, if a node was silent at first
         try:
             deadline = connection.deadline()
             attempt = partial(choice.read, partial(_open, connection, next_read(), streams), deadline)
-            stream, target, first = await connection.retrying(attempt, deadline, choice.failed)
+            in_turn = partial(connection.key_turns.run, from_node, attempt, deadline)
+            stream, target, first = await connection.retrying(in_turn, deadline, choice.failed)
             for other in streams:
                 if other is not stream:
                     other.cancel()
