@@ -11,6 +11,7 @@ from quorumlog import AsyncClient, Client, GuardFailed, ProducerRecord
 from quorumlog.client.connection.connection import Connection
 from quorumlog.proto.service_pb2 import TransactRequest
 from tests.support.flavours import synchronous
+from tests.support.nodes import NodeCluster
 from tests.support.waiting import UNIT_S, until
 
 KEY = b"ada"
@@ -171,9 +172,19 @@ def test_a_cursor_does_not_go_back_on_a_lagging_replica(nodes, follower_id, reve
     assert [each.value for each in page] == ([b"1", b"0"] if reverse else [b"2", b"3"])
 
 
+@pytest.fixture
+def direct_nodes(tmp_path):
+    """A LocalCluster relays the links between its nodes in this process, whose load would stall them."""
+    with NodeCluster(tmp_path) as cluster:
+        cluster.start()
+        cluster.wait_leader()
+        yield cluster
+
+
 @pytest.mark.long
 @over_both_wires
-async def test_a_process_follows_a_thousand_keys_through_a_failover(nodes, fast_wire):
+async def test_a_process_follows_a_thousand_keys_through_a_failover(direct_nodes, fast_wire):
+    nodes = direct_nodes
     topic, keys = nodes.topic(partitions=3), [b"%d" % each for each in range(1_100)]
     async with AsyncClient(nodes.servers, fast_wire=fast_wire) as client, AsyncExitStack() as stack:
         consumers = [client.consumer(topic, key=key, from_node="leader") for key in keys]
