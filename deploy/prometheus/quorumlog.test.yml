@@ -1,7 +1,7 @@
-# Unit tests of the alerts: promtool test rules deploy/prometheus/quorumlog.test.yml
+# Unit tests of the alerts: promtool test rules deploy/prometheus/*.test.yml
 #
 # Each alert waits, fires and clears, and no other one fires along with it. tests/system/monitoring/test_rules.py runs them, and
-# looks for an alert without a test.
+# looks for an alert without a test. A case that lasts hours belongs in day-long.test.yml.
 rule_files: [quorumlog.rules.yml]
 evaluation_interval: 1m
 
@@ -15,18 +15,16 @@ tests:
       - {eval_time: 5m, expr: &firing 'count by (alertname, cluster, instance, peer, group) (ALERTS{alertstate="firing"})'}
       - {eval_time: 7m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogNoLeader", cluster="orders"}', value: 1}]}
       - {eval_time: 12m, expr: *firing}
-  - name: QuorumlogNoLeader, for a day after the last node has left service discovery
+  - name: QuorumlogNoLeader, after the last node has left service discovery
     interval: 1m
     input_series:
       - {series: 'up{cluster="orders", job="quorumlog", instance="n1"}', values: '1x4 stale'}
       - {series: 'quorumlog_has_leader{cluster="orders", instance="n1"}', values: '1x4 stale'}
-      - {series: 'up{cluster="billing", job="quorumlog", instance="n1"}', values: '1x1500'}
-      - {series: 'quorumlog_has_leader{cluster="billing", instance="n1"}', values: '1x1500'}
+      - {series: 'up{cluster="billing", job="quorumlog", instance="n1"}', values: '1x20'}
+      - {series: 'quorumlog_has_leader{cluster="billing", instance="n1"}', values: '1x20'}
     promql_expr_test:
       - {eval_time: 5m, expr: *firing}
       - {eval_time: 7m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogNoLeader", cluster="orders"}', value: 1}]}
-      - {eval_time: 24h, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogNoLeader", cluster="orders"}', value: 1}]}
-      - {eval_time: 24h10m, expr: *firing}
   - name: QuorumlogNodeDown, when a member has left service discovery, until it is removed
     interval: 1m
     input_series:
@@ -153,15 +151,6 @@ tests:
       - {eval_time: 9m, expr: *firing}
       - {eval_time: 11m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogNodeBehind", cluster="orders", instance="n1"}', value: 1}]}
       - {eval_time: 16m, expr: *firing}
-  - name: QuorumlogVersionsDiffer
-    interval: 1m
-    input_series:
-      - {series: 'quorumlog_build_info{cluster="orders", instance="n1", version="0.1.0"}', values: '1x1600'}
-      - {series: 'quorumlog_build_info{cluster="orders", instance="n2", version="0.2.0"}', values: '1x1500 stale'}
-    promql_expr_test:
-      - {eval_time: 23h, expr: *firing}
-      - {eval_time: 24h10m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogVersionsDiffer", cluster="orders"}', value: 1}]}
-      - {eval_time: 25h10m, expr: *firing}
   - name: QuorumlogDiskFull
     interval: 1m
     input_series:
@@ -324,14 +313,6 @@ tests:
       - {eval_time: 5m, expr: *firing}
       - {eval_time: 7m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogObjectDamaged", cluster="orders"}', value: 1}]}
       - {eval_time: 16m, expr: *firing}
-  - name: QuorumlogRedactionWaits
-    interval: 1m
-    input_series:
-      - {series: 'quorumlog_redacted_records{cluster="orders", instance="n1"}', values: '1x1500 0x20'}
-    promql_expr_test:
-      - {eval_time: 23h, expr: *firing}
-      - {eval_time: 24h10m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogRedactionWaits", cluster="orders"}', value: 1}]}
-      - {eval_time: 25h10m, expr: *firing}
   - name: QuorumlogNoLeader, when no node answers
     interval: 1m
     input_series:

@@ -1,6 +1,6 @@
 """The alerts, the recorded series that some of them need, and the Prometheus rule file with both.
 
-Each alert has a section in docs/reference/runbooks.md, and a test in deploy/prometheus/quorumlog.test.yml.
+Each alert has a section in docs/reference/runbooks.md, and a test in deploy/prometheus/*.test.yml.
 Series are grouped by `cluster`, a label that the scrape configuration gives to each node: one Prometheus may
 watch several clusters.
 """

@@ -20,7 +20,8 @@ from tests.support.waiting import UNIT_S
 
 TOP = Path(__file__).parents[3]
 FILES = TOP / "deploy" / "prometheus"
-TESTS = FILES / "quorumlog.test.yml"
+TESTS = [FILES / "quorumlog.test.yml", FILES / "day-long.test.yml"]
+each_file = pytest.mark.parametrize("file", TESTS, ids=lambda file: file.name)
 
 
 def promtool(*arguments: str | Path) -> str:
@@ -45,14 +46,30 @@ def test_promtool_accepts_rules_that_are_faster(faster: int, tmp_path: Path) -> 
 
 
 @pytest.mark.quick
-def test_each_alert_waits_fires_and_clears() -> None:
-    promtool("test", "rules", TESTS)
+@each_file
+def test_each_alert_waits_fires_and_clears(file: Path) -> None:
+    promtool("test", "rules", file)
 
 
-def test_the_rules_for_one_cluster_ignore_all_others(tmp_path: Path) -> None:
+@pytest.mark.quick
+@each_file
+def test_no_case_has_so_many_steps_that_promtool_times_out_on_a_busy_machine(file: Path) -> None:
+    def minutes(duration: str) -> int:
+        return sum(
+            int(n) * {"m": 1, "h": 60, "d": 1440}[unit] for n, unit in re.findall(r"(\d+)(.)", duration)
+        )
+
+    tests = yaml.safe_load(file.read_text())
+    for test in tests["tests"]:
+        last = max(minutes(each["eval_time"]) for each in test["promql_expr_test"])
+        assert last / minutes(tests["evaluation_interval"]) <= 200, test["name"]
+
+
+@each_file
+def test_the_rules_for_one_cluster_ignore_all_others(file: Path, tmp_path: Path) -> None:
     """Every input of the alerts' tests is of another cluster, so no alert fires."""
     (tmp_path / "quorumlog.rules.yml").write_text(rule_file(cluster="another"))
-    tests = yaml.safe_load(TESTS.read_text())
+    tests = yaml.safe_load(file.read_text())
     for test in tests["tests"]:
         times = [each["eval_time"] for each in test["promql_expr_test"]]
         test["promql_expr_test"] = [{"eval_time": time, "expr": "ALERTS"} for time in times]
@@ -60,13 +77,15 @@ def test_the_rules_for_one_cluster_ignore_all_others(tmp_path: Path) -> None:
     promtool("test", "rules", tmp_path / "test.yml")
 
 
-def test_the_rules_for_one_cluster_raise_its_alerts(tmp_path: Path) -> None:
+@each_file
+def test_the_rules_for_one_cluster_raise_its_alerts(file: Path, tmp_path: Path) -> None:
     (tmp_path / "quorumlog.rules.yml").write_text(rule_file(cluster="orders"))
-    promtool("test", "rules", shutil.copy(TESTS, tmp_path))
+    promtool("test", "rules", shutil.copy(file, tmp_path))
 
 
 def test_each_alert_has_such_a_test() -> None:
-    tested = {test["name"].split(",")[0] for test in yaml.safe_load(TESTS.read_text())["tests"]}
+    tests = [test for file in TESTS for test in yaml.safe_load(file.read_text())["tests"]]
+    tested = {test["name"].split(",")[0] for test in tests}
     assert tested == {alert.name for alert in ALERTS}
 
 
