@@ -15,7 +15,10 @@ from quorumlog.client.connection.tls import Tls
 
 SETTLED_S = 30.0  # an election takes less than a second if the machine is not busy
 _POLL_S = 0.02
-_ATTEMPT_MS = 1_000
+# A poll waits for its slowest node. So it is short at first, and a silent node delays a wait only a little.
+# Later polls get a share of the time waited so far, or a node that is merely slow would never be seen.
+_PATIENCE_S = 1.0
+_PATIENCE_SHARE = 1 / 4
 
 Link = tuple[str, ...]  # the node ids of its source and its target
 Statuses = dict[str, NodeStatus]
@@ -64,7 +67,6 @@ class ClusterObserver:
         self.client = AsyncClient(
             cluster.servers,
             client_id="observer",
-            attempt_timeout_ms=_ATTEMPT_MS,
             require_leader=False,
             tls=cluster.tls,
             discovery=discovery,
@@ -110,30 +112,48 @@ class ClusterObserver:
 
         return await self._until(applied, f"every node has applied entry {committed}", timeout_s)
 
-    async def statuses(self) -> Statuses:
-        """Return the status of each reachable node."""
-        seen = await asyncio.gather(*(self._status(node) for node in self._responsive()))
+    async def responding(self, node_ids: Collection[str], timeout_s: float = SETTLED_S) -> None:
+        """Wait until each of these nodes has responded once. Other nodes may exit meanwhile."""
+        waiting = set(node_ids)
+
+        def responded(seen: Statuses) -> bool | None:
+            waiting.difference_update(seen)
+            return None if waiting else True
+
+        await self._until(responded, f"there is a response from {', '.join(node_ids)}", timeout_s, waiting)
+
+    async def statuses(self, patience_s: float = _PATIENCE_S) -> Statuses:
+        """Return the status of each node that responds within `patience_s`."""
+        seen = await asyncio.gather(*(self._status(node, patience_s) for node in self._responsive()))
         return {status.node_id: status for status in seen if status is not None}
 
     def _responsive(self) -> list[Node]:
         members = (node for node in self._cluster if node.node_id not in self.removed)
         return [node for node in members if node.is_running and not node.is_paused]
 
-    async def _status(self, node: Node) -> NodeStatus | None:
+    async def _status(self, node: Node, patience_s: float) -> NodeStatus | None:
         with suppress(QuorumlogError, TimeoutError):
-            async with asyncio.timeout(_ATTEMPT_MS / 1000):
+            async with asyncio.timeout(patience_s):
                 status = await self.client.status(local=True, node=node.client_address)
                 return status.node(node.node_id)
         return None
 
     async def _until(
-        self, find: Callable[[Statuses], _Result | None], what: str, timeout_s: float
+        self,
+        find: Callable[[Statuses], _Result | None],
+        what: str,
+        timeout_s: float,
+        must_run: Collection[str] | None = None,  # all nodes, by default
     ) -> _Result:
-        deadline_s = time.monotonic() + timeout_s
+        began_s = time.monotonic()
+        deadline_s = began_s + timeout_s
         while True:
             for node in self._cluster:
-                node.check()
-            seen = await self.statuses()
+                if must_run is None or node.node_id in must_run:
+                    node.check()
+            now_s = time.monotonic()
+            patience_s = min((now_s - began_s) * _PATIENCE_SHARE, deadline_s - now_s)
+            seen = await self.statuses(max(patience_s, _PATIENCE_S))
             found = find(seen)
             if found is not None:
                 return found

@@ -43,7 +43,6 @@ _PORT_VARIABLES: Final[dict[Port, str]] = {
     "kafka": "QUORUMLOG_KAFKA_PORT",
 }
 _COMMAND_S: Final = 180.0
-_POLL_S: Final = 0.05
 # Node settings in the developer's shell are meant for other nodes, except the two for records over HTTP.
 _NOT_INHERITED: Final = re.compile(
     r"QUORUMLOG_(?!HTTP__(RECORDS|HOSTS)$)(PEERS$|INSECURE_PLAINTEXT$|[A-Z]+__)"
@@ -287,13 +286,10 @@ class ComposeCluster(Cluster):
         self.wait_leader()
 
     async def _responding(self, node_ids: Sequence[str]) -> None:
-        waiting, until_s = set(node_ids), asyncio.get_running_loop().time() + 2 * SETTLED_S
-        while waiting := waiting - (await self._observing().statuses()).keys():
-            for node_id in waiting:
-                self._nodes[node_id].check()
-            if asyncio.get_running_loop().time() > until_s:
-                raise TimeoutError(f"no response from {', '.join(sorted(waiting))}\n{self.logs()}")
-            await asyncio.sleep(_POLL_S)
+        try:
+            await self._observing().responding(node_ids, 2 * SETTLED_S)
+        except TimeoutError as error:
+            raise TimeoutError(f"{error}\n{self.logs()}") from None
 
     def _up(self) -> None:
         if (command := compose_command()) is None:
