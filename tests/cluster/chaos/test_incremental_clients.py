@@ -2,11 +2,12 @@
 
 import asyncio
 import random
+from contextlib import suppress
 
-from quorumlog.client import AsyncClient
-from tests.explore.chaos.incremental_clients import IncrementalGroup
+from quorumlog.client import AsyncClient, QuorumlogError
+from tests.explore.chaos.incremental_clients import GROUP, IncrementalGroup
 from tests.explore.chaos.transactional_clients import over_tcp
-from tests.support.waiting import until
+from tests.support.waiting import NeverHappened, until
 
 
 class ShortLives(random.Random):
@@ -29,7 +30,13 @@ async def test_an_early_death_does_not_leave_the_group_without_partitions(quorum
     async with AsyncClient(quorumlog_kafka.servers) as client, asyncio.TaskGroup() as tasks:
         await group.create_topic(client)
         working = tasks.create_task(group.work(awaits_assignment=True))
-        await until(lambda: group.counts["died"])
+        try:
+            await until(lambda: group.counts["died"], "a member has taken partitions and died")
+        except NeverHappened as error:
+            error.add_note(f"calls: {group.outcomes}; counts: {group.counts}; problems: {group.problems[:3]}")
+            with suppress(QuorumlogError):  # the group may not exist
+                error.add_note(f"the node's view: {await client.describe_group(GROUP)}")
+            raise
         working.cancel()
     assert group.counts["taken"]
     assert not group.problems

@@ -36,6 +36,7 @@ class IncrementalGroup:
         self.clients, self.dice, self.safe_s = clients, dice, safe_s
         self.problems, self.counts = [], Counter()
         self.members, self.committed = [], Counter()
+        self.outcomes = Counter()  # of the members' calls; it explains why a group makes no progress
         self._numbers = itertools.count()
 
     async def create_topic(self, client):
@@ -103,13 +104,16 @@ class _Member:
 
     async def _call(self, api, version, **fields):
         """Return the response, or None if it is lost or the client must look for the coordinator."""
-        clients = self._group.clients
-        with suppress(*_UNREACHABLE):
+        clients, outcomes = self._group.clients, self._group.outcomes
+        try:
             self._link = self._link or await clients.connect(self._dice.choice(clients.nodes()))
             response = await self._link.call(api, version, fields)
             self.is_unsupported = "unsupported_version" in (errors := wire.errors_of(response))
+            outcomes[api, *sorted(errors)] += 1
             if not errors & _RETRIED and self._dice.random() > 0.05:
                 return response
+        except _UNREACHABLE as error:
+            outcomes[api if self._link else "connect", type(error).__name__] += 1
         self._disconnect()
         await asyncio.sleep(_BACKOFF_S)
         return None
