@@ -33,6 +33,8 @@ from tests.support.waiting import UNIT_S
 __all__ = ["open_log", "path"]
 
 _numbers = itertools.count()
+NEW = "-new"  # in the value or the topic name of the write under test, and in nothing before it
+VALUE = f"x{NEW}".encode()
 
 
 # Each way prepares a write to a topic that has one record, and returns a function that makes it.
@@ -41,7 +43,7 @@ _numbers = itertools.count()
 async def send(client, topic, **options):
     producer = client.producer(**options)
     await producer.send(topic, b"first")
-    return partial(producer.send, topic, b"x")
+    return partial(producer.send, topic, VALUE)
 
 
 async def plain_send(client, topic):
@@ -50,7 +52,7 @@ async def plain_send(client, topic):
 
 async def append(client, topic):
     await client.append(topic, b"first")
-    return partial(client.append, topic, b"x")
+    return partial(client.append, topic, VALUE)
 
 
 async def transact(client, topic):
@@ -66,18 +68,18 @@ async def transact(client, topic):
             transaction.send(topic, value)
 
     await write(b"first")
-    return partial(write, b"x")
+    return partial(write, VALUE)
 
 
 async def outbox(client, topic):
     opened = Awaitable(client._inner.outbox(topic)) if isinstance(client, Awaitable) else client.outbox(topic)
     await opened.__aenter__()
     await opened.send(topic, b"first", mark=1)
-    return partial(opened.send, topic, b"x", mark=2)
+    return partial(opened.send, topic, VALUE, mark=2)
 
 
 async def create_topic(client, topic):
-    return partial(client.create_topic, f"{topic}-new")
+    return partial(client.create_topic, topic + NEW)
 
 
 async def commit_offsets(client, topic):
@@ -233,8 +235,11 @@ async def test_closing_an_embedded_log_leaves_only_a_sent_write_unknown(
     is_syncing, may_sync = threading.Event(), threading.Event()
 
     def hold(descriptor):
-        is_syncing.set()
-        assert may_sync.wait(TIMEOUT_S)
+        """Let earlier fsyncs pass, such as the one that updates the watermark of an idle log."""
+        with next(path.glob("group-0/log/*.log")).open("rb") as segment:
+            if NEW.encode() in segment.read(1 << 16):
+                is_syncing.set()
+                assert may_sync.wait(TIMEOUT_S)
 
     log = await open_log(path).__aenter__()
     await log.create_topic("t")
@@ -251,7 +256,7 @@ async def test_closing_an_embedded_log_leaves_only_a_sent_write_unknown(
         may_sync.set()
         await closing
     async with open_log(path) as log:
-        is_stored = b"x" in await values(log, "t") or len(await log.list_topics()) > 1
+        is_stored = VALUE in await values(log, "t") or len(await log.list_topics()) > 1
     assert error.outcome_unknown == is_stored == (when == "during")
 
 
