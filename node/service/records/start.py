@@ -26,7 +26,9 @@ async def start_read(reads: Reads, request: ConsumeRecordsRequest, call: Call) -
         # A node that does not know this topic or partition yet catches up.
         fetch.topic_id, fetch.partition = cursor.topic_id, cursor.last_partition
     deadline = deadline_of(call, WAIT_S)
-    read = await reads.open(fetch, call, deadline)
+    # A key's caller knows no offset to expect, so it would take a lagging node's last record for the newest.
+    is_lookup = request.require_current and request.HasField("key") and cursor is None
+    read = await reads.open(fetch, call, deadline, is_lookup=is_lookup)
     read.key = _key_of(request, cursor)
     read.is_reverse = request.reverse if cursor is None else cursor.is_reverse
     check_partition_choice(request, read.topic)

@@ -154,6 +154,40 @@ def test_without_a_majority_a_conditional_append_ends_like_any_append(nodes):
         assert not failed.value.outcome_unknown
 
 
+async def newest(client, topic, **options):
+    return [await client.read_last(topic, KEY, **options)]
+
+
+async def page(client, topic, **options):
+    return (await client.read_key(topic, KEY, **options)).records[-1:]
+
+
+async def up_to_latest(client, topic, **options):
+    async with client.consumer(topic, key=KEY, end="latest", **options) as consumer:
+        return [each async for each in consumer][-1:]
+
+
+async def last_one(client, topic, **options):
+    async with client.consumer(topic, key=KEY, start=-1, **options) as consumer:
+        return [await consumer.getone()]
+
+
+@pytest.mark.parametrize(("connect", "fast_wire"), [(AsyncClient, True), (synchronous, False)])
+async def test_a_lagging_replica_catches_up_before_it_reads_a_key(nodes, follower_id, connect, fast_wire):
+    topic, writer = nodes.topic(), nodes.client()
+    writer.read_last(topic, KEY, from_node=follower_id, after=writer.append(topic, b"old", KEY))
+    async with connect(nodes.servers, fast_wire=fast_wire) as reader:
+        await reader.read_last(topic, KEY, from_node=follower_id)
+        nodes.slow_link(follower_id, 0.1)  # too little to make it stale
+        for read in newest, page, up_to_latest, last_one:
+            writer.append(topic, value := read.__name__.encode(), KEY)
+            assert [each.value for each in await read(reader, topic, from_node=follower_id)] == [value]
+        writer.append(topic, b"before the start", KEY)
+        async with reader.consumer(topic, key=KEY, start="latest", from_node=follower_id) as consumer:
+            writer.append(topic, b"after it", KEY)
+            assert (await consumer.getone()).value == b"after it"
+
+
 @pytest.mark.parametrize("reverse", [False, True])
 def test_a_cursor_does_not_go_back_on_a_lagging_replica(nodes, follower_id, reverse):
     topic, writer = nodes.topic(partitions=2), nodes.client()
