@@ -3,8 +3,8 @@
 A row that begins with the name of a case keeps its description; its other cells are generated. The page and
 the README use latest.json, which must come from an unchanged commit and an optimized Python. The ratios of
 settings are in settings.json, the tails of delivery in tail.json, the streams with keys in key-streams.json,
-and the other files have the minor cases. A text file is a command's output, whose table fills its
-section.
+the calls for a key in key-reads.json and key-appends.json, and the other files have the minor cases. A text
+file is a command's output, whose table fills its section.
 
     python -m tools.generate.performance [--cases]
 """
@@ -66,6 +66,7 @@ _HEADLINES = {
         "event-streams-1000": "median delivery to 1,000 event streams",
     },
 }
+_KEY_RUNS = ("key-reads", "key-appends")  # prefixes of cases, each with its own file
 _INTERFACES = {"python": "Python", "grpc": "gRPC", "http": "HTTP"}
 # By the case's name without its interface: the work, and what it is compared with.
 _KEY_CALLS = {
@@ -128,14 +129,15 @@ def headlines(results: dict[str, Any]) -> str:
     return "\n".join([*lines, ""])
 
 
-def keys_table(results: dict[str, Any]) -> str:
+def keys_table(runs: list[dict[str, Any]]) -> str:
     """Return the calls for a key through each interface, with their times as ratios to the other side's."""
+    results = by_case(*runs)
     lines = [f"| Work | Compared with | {' | '.join(_INTERFACES.values())} |", "|---|---|--:|--:|--:|"]
     for case, (work, other) in _KEY_CALLS.items():
         own = [results[f"{case}-{each}"] for each in _INTERFACES]
         cells = [f"{number(each['value'])} (**{1 / each['ratio']:.2g}**)" for each in own]
         lines.append(f"| {work}, {own[0]['unit']} | {other} | {' | '.join(cells)} |")
-    return "\n".join([*lines, ""])
+    return "\n".join([*lines, "", *dict.fromkeys(map(source_of, runs)), ""])
 
 
 def longest_pauses(table: str) -> str:
@@ -273,10 +275,11 @@ def why_unpublishable(run: dict[str, Any], cases: list[str]) -> str:
 
 
 def cases() -> list[str]:
-    """Return the cases of the page and the README."""
+    """Return the cases of the page and the README that belong to the main run."""
     rows = (match["case"] for match in _ROW.finditer(PAGE.read_text()))
     headline_cases = (case for works in _HEADLINES.values() for case in works)
-    return list(dict.fromkeys((*rows, *_GRPC_CASES, *headline_cases)))
+    named = dict.fromkeys((*rows, *_GRPC_CASES, *headline_cases))
+    return [case for case in named if not case.startswith(_KEY_RUNS)]
 
 
 def by_case(*runs: dict[str, Any]) -> dict[str, Any]:
@@ -304,12 +307,13 @@ def files() -> Files:
         raise CannotGenerate(f"{RESULTS.name}: {problem}; run `make bench PUBLISH=1`")
     sections = {"grpc": grpc_table(run), "streams": streams_table(run), "provenance": provenance(run)}
     sections["partitions"] = partition_costs(by_case(run))
-    sections["keys"] = keys_table(by_case(run))
+    key_runs = [runs[f"{name}.json"] for name in _KEY_RUNS]
+    sections["keys"] = keys_table(key_runs)
     sections["settings"] = settings_table(runs["settings.json"])
     sections["tails"] = tails_table(runs["tail.json"])
     sections["key_streams"] = key_streams_table(runs["key-streams.json"])
-    yield PAGE, filled(PAGE, sections, by_case(run))
-    yield README, filled(README, {"headlines": headlines(by_case(run))}, {})
+    yield PAGE, filled(PAGE, sections, by_case(run, *key_runs))
+    yield README, filled(README, {"headlines": headlines(by_case(run, *key_runs))}, {})
 
     sections = {"minor_grpc": grpc_table(runs["grpc.json"]), "runs": runs_table(runs)}
     for path in RESULTS.parent.glob("*.txt"):
