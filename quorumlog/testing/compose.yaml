@@ -2,7 +2,7 @@
 
 x-node: &node
   # The tag changes with the version and with the settings below, which an older image would refuse.
-  image: ${QUORUMLOG_IMAGE:-quorumlog:0.9.0-4aad385a}
+  image: ${QUORUMLOG_IMAGE:-quorumlog:0.10.0-4aad385a}
   restart: unless-stopped
   # To stop, a node transfers leadership, finishes its requests and syncs. That takes less than a second, unless the
   # disk is slow.

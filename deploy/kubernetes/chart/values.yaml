@@ -1,6 +1,6 @@
 # The chart refuses values that are not here.
 
-image: quorumlog:0.9.0
+image: quorumlog:0.10.0
 
 # The name of the cluster is part of its data: choose it once.
 cluster: quorumlog

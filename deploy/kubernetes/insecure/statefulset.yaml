@@ -55,7 +55,7 @@ spec:
               app.kubernetes.io/instance: quorumlog
       containers:
         - name: node
-          image: quorumlog:0.9.0
+          image: quorumlog:0.10.0
           env:
             - name: POD_NAMESPACE
               valueFrom:

@@ -21,6 +21,7 @@ RELEASES = {
     "0.6.0": Release("6f31a0f2a66abc11aa8432caf453802c3e3ccd2e", 7),
     "0.7.0": Release("315d81759e414e8f788ac3e346dd70ef21adbba0", 7),
     "0.8.0": Release("10ee33c7f762cc545738f18261ddbd3c142e4e49", 7),
+    "0.9.0": Release("f0bb340015f5ba970f3a6d5a915dd0c93733634f", 8),
 }
 
 LAST = list(RELEASES)[-1]
