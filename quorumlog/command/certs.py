@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from quorumlog.local.authority import Authority, CertificateFiles
 
 _ROLES = ("produce", "consume", "admin", "redact", "describe")  # those of proto/identity.py
+_ALL = "all"
 _DAYS_MAX = 100_000.0
 
 
@@ -120,16 +121,20 @@ def node(options: Options) -> int:
     "--role",
     "roles",
     multiple=True,
-    type=OneOf(_ROLES),
-    help="role of the client if the cluster has no grants; may be repeated (default: all roles)",
+    type=OneOf((*_ROLES, _ALL)),
+    help="role of the client if the cluster has no grants; required, and may be repeated",
 )
 def client(options: Options) -> int:
     """Create a client's certificate, which names the client and its roles.
 
     Only the owner can read the files. Existing files are never overwritten.
     """
+    if not options.roles:
+        choices = f"{', '.join(_ROLES)}; --role {_ALL} may read, write and delete everything"
+        raise click.UsageError(f"specify what the client may do with --role: {choices}")
+    roles = _ROLES if _ALL in options.roles else options.roles
     authority = _authority(options)
-    made = authority.make_client(options.name, options.roles or _ROLES, days=options.days)
+    made = authority.make_client(options.name, roles, days=options.days)
     _say(options, made)
     if options.output in ("text", "wide"):
         print_info("\nto use the certificate with the CLI:\n")
@@ -139,8 +144,8 @@ def client(options: Options) -> int:
             f"export QUORUMLOG_CERT_KEY={made.key.absolute()}"
         )
         print_info("\nif the nodes use a grants file, add this to it:\n")
-        roles = ", ".join(f'"{role}"' for role in options.roles or _ROLES)
-        print(f'[[grant]]\nclients = ["{options.name}"]\nroles = [{roles}]')
+        quoted = ", ".join(f'"{role}"' for role in roles)
+        print(f'[[grant]]\nclients = ["{options.name}"]\nroles = [{quoted}]')
     return 0
 
 

@@ -53,9 +53,12 @@ def test_from_nothing_to_a_node_and_a_client(tmp_path: Path, capsys: pytest.Capt
     context.load_cert_chain(settings["certificate"], settings["key"])
 
 
-def test_a_clients_certificate_names_all_roles_unless_some_are_chosen(tmp_path: Path) -> None:
+def test_a_clients_certificate_has_only_roles_that_were_asked_for(tmp_path: Path, capsys) -> None:
     assert main(["certs", "init", "--cluster", "orders", "-d", str(tmp_path)]) == 0
-    assert main(["certs", "client", "ops", "-d", str(tmp_path)]) == 0
+    assert main(["certs", "client", "ops", "-d", str(tmp_path)]) == 2
+    assert "--role" in capsys.readouterr().err
+    assert not list(tmp_path.glob("client-*"))
+    assert main(["certs", "client", "ops", "--role", "all", "-d", str(tmp_path)]) == 0
     assert identity_of("orders", loaded(tmp_path / "client-ops.pem")).roles == set(ROLES)
 
 
