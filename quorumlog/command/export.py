@@ -91,7 +91,7 @@ _OTHER_FORMATS: Final = frozenset(
     default="raise",
     help="null keeps the row of a bad value, and null-field also its good fields (default: raise)",
 )
-@click.option("--headers", is_flag=True, help="add a column with the records' headers")
+@click.option("--headers/--no-headers", default=True, help="a column with the records' headers (default: on)")
 @click.option("--tombstones", is_flag=True, help="add a column that marks tombstones")
 @click.option("--force", is_flag=True, help="replace FILE if it exists")
 async def export(options: Options) -> int:
@@ -134,8 +134,6 @@ def _warn(omissions: Omissions, count: int, options: Options) -> None:
         if (options.values, options.on_error) == ("json", "null"):
             problem += ". All their fields are null; --on-error null-field would keep any good ones"
         print_stderr(f"warning: {problem}")
-    if omissions.has_headers:
-        print_stderr("warning: the records' headers were left out; add --headers to export them")
 
 
 def _scan_arguments(options: Options) -> dict[str, Any]:

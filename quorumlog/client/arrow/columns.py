@@ -127,8 +127,6 @@ class Columns:
             columns.append(pa.array(values, pa.binary()))
         if self._options.on_error != "raise":
             columns.append(pa.array(problems, pa.string()))
-        if not (self._options.headers or omissions.has_headers):
-            omissions.has_headers = _has_headers(chunk, records["offset"])
         return pa.record_batch(columns, schema=self.schema)
 
     def _note_empty_fields(self, fields: list[pa.Array], omissions: Omissions) -> None:
@@ -221,18 +219,6 @@ def _headers(chunk: Chunk) -> pa.Array:
         (batch.columns.headers or {}).get(at, ()) for batch in chunk for at in range(batch.first, batch.last)
     ]
     return pa.array(rows, _HEADERS)
-
-
-def _has_headers(chunk: Chunk, selected: pa.Array) -> bool:
-    """Return whether a record at one of the selected offsets has headers."""
-    offsets = [
-        batch.base_offset + batch.columns.offset_deltas[at]
-        for batch in chunk
-        if batch.columns.headers
-        for at, headers in batch.columns.headers.items()
-        if headers
-    ]
-    return bool(offsets and pc.any(pc.is_in(selected, pa.array(offsets, pa.int64()))).as_py())
 
 
 def _texts(values: list[bytes | None], failed: Callable[[int, ValueError], None]) -> pa.Array:

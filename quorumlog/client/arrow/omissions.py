@@ -13,7 +13,6 @@ class Omissions:
     """Columns.batch() adds each chunk."""
 
     bad_rows: int = 0
-    has_headers: bool = False  # of records, for which the scan has no column
     empty_fields: list[str] | None = None  # of the schema; None before the first row
 
     def warn(self, topic: str) -> None:

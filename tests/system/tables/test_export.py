@@ -36,7 +36,7 @@ def export(nodes, path):
 def test_the_file_equals_the_scan(export, path, client, events, monkeypatch, capsys):
     monkeypatch.setattr(progress, "LINE_EVERY_S", 0)
     assert export(events, "--values json") == 0
-    assert parquet.read_table(path) == client.scan(events, values="json").to_table()
+    assert parquet.read_table(path) == client.scan(events, values="json", headers=True).to_table()
     assert parquet.read_metadata(path).num_row_groups > 1
     assert "(100 %)" in capsys.readouterr().err
 
@@ -64,7 +64,7 @@ def test_a_failure_leaves_only_the_old_file(export, path, malformed, capsys):
 def test_options_select_rows_and_columns(export, path, malformed, options, rows, columns):
     assert export(malformed, options) == 0
     table = parquet.read_table(path)
-    assert (len(table), table.column_names[5:]) == (rows, columns)
+    assert (len(table), table.column_names[5:]) == (rows, ["headers", *columns])
 
 
 @pytest.mark.parametrize("options", ["--infer-all", "--values json --field id=number", "--since soon"])
@@ -119,10 +119,20 @@ def test_what_is_left_out_gets_a_warning(nodes, client, tmp_path):
     with client.producer() as producer:
         producer.send_records(topic, [ProducerRecord(b"{}", headers={"a": b"b"}), ProducerRecord(None)])
     found = warnings("x.CSV", "--values json --field typo=int8")
-    assert all(name in line for name, line in zip([".csv", "'typo'", "--headers"], found, strict=True))
-    assert warnings("later.2027-01", "-o 1") == warnings("x.pq", "--headers --tombstones") == []
-    columns = parquet.read_table(tmp_path / "x.pq").to_pydict()
+    assert all(name in line for name, line in zip([".csv", "'typo'"], found, strict=True))
+    assert warnings("later.2027-01", "-o 1") == []
+
+
+@pytest.mark.quick
+def test_headers_are_exported_unless_they_are_declined(export, path, nodes, client):
+    topic = nodes.topic()
+    client.append(topic, b"{}", headers={"a": b"b"})
+    client.append(topic, None)
+    assert export(topic, "--tombstones") == 0
+    columns = parquet.read_table(path).to_pydict()
     assert (columns["headers"], columns["tombstone"]) == ([[{"key": "a", "value": b"b"}], []], [False, True])
+    assert export(topic, "--no-headers --force") == 0
+    assert "headers" not in parquet.read_schema(path).names
 
 
 def test_each_type_is_exported_by_its_printed_name(export, path, nodes, client):
