@@ -246,6 +246,11 @@ class FileStore:
         with self._database:
             for name in ("table", "tombstones", "positions", "source"):
                 self._database.execute(f"delete from quorumlog_{name}")
+        # Every redaction leads here, and deleted rows stay legible in free pages and in the WAL. Rebuilding
+        # the empty file costs less than `secure_delete`, which slows down each write. If a crash interrupts
+        # this, open() finds no source, and repeats it.
+        self._database.execute("vacuum")
+        self._database.execute("pragma wal_checkpoint(truncate)").fetchall()
 
     def get(self, key: bytes) -> TableEntry[bytes] | None:
         for part in self._visible:

@@ -1,6 +1,7 @@
 """A table's update() depends only on its own key, and ends even if the table disagrees with the leader."""
 
 import asyncio
+import subprocess
 import time
 
 import pytest
@@ -135,3 +136,27 @@ def test_a_store_replaces_one_key_without_showing_staged_records(store, is_stage
     entries.apply([])
     assert (len(entries), entries.get(b"a").value) == (2 + is_staged, b"older")
     entries.close()
+
+
+@pytest.mark.parametrize("is_open", [True, False])
+async def test_a_tables_files_keep_no_redacted_value(log, tmp_path, monkeypatch, is_open):
+    monkeypatch.setattr(follower, "_LOOK_S", 0.01)
+    path, secret = tmp_path / "table.db", b"1 Main Street"
+
+    def is_legible():
+        # Another process reads them, because closing a file would release SQLite's lock in this one.
+        files = list(tmp_path.glob("table.db*"))
+        return subprocess.run(["grep", "-qa", secret, *files], check=False).returncode == 0
+
+    await log.append("t", secret * 2_000, KEY)
+    await log.append("t", b"kept", b"alan")
+    async with log.table("t", store=path) as table:
+        assert await table.get(KEY)
+        assert is_legible()
+        if is_open:
+            await log.redact_key("t", KEY)
+            await until(lambda: not is_legible())
+    await log.redact_key("t", KEY)
+    async with log.table("t", store=path) as table:
+        assert (await table.get(KEY), await table.get(b"alan")) == (None, b"kept")
+        assert not is_legible()
