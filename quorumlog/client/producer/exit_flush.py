@@ -3,6 +3,9 @@
 Three exit hooks do this. `threading` calls the first when the main thread ends, while the thread pools that
 an embedded log needs still work. `atexit` calls the second after all non-daemon threads have ended, and the
 third follows the program's remaining exit handlers. None runs if the process is killed or calls os._exit().
+
+A forked child of `multiprocessing` runs the first hook, joins its threads, and then calls os._exit(). In such
+a child, the first hook therefore wraps that function, which does the work of the other two.
 """
 
 from __future__ import annotations
@@ -11,12 +14,13 @@ import asyncio
 import atexit
 import concurrent.futures
 import math
+import os
 import sys
 import threading
 import warnings
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, Protocol, TextIO
+from typing import Any, NoReturn, Protocol, TextIO
 from weakref import WeakSet
 
 from quorumlog.client.base import forking
@@ -25,6 +29,7 @@ from quorumlog.client.base.callback_thread import wait_at_exit
 # A blocked loop cannot even start the flush, so wait only this much longer than the flush may take.
 _MARGIN_S = 1.0
 _AFTER_CTRL_C_S = 5.0  # how long to flush if Ctrl-C has ended the program itself
+_LOST = 120  # the exit code that Python itself sets if its last flush fails
 
 
 class Unclosed(Protocol):
@@ -126,8 +131,32 @@ def _hook() -> None:
     # This is private, but concurrent.futures also uses it to run before its threads are joined.
     register = getattr(threading, "_register_atexit", None)
     if register is not None:
-        with suppress(RuntimeError):  # the main thread has ended: the other hook will do
-            register(_flush_all)
+        try:
+            register(_after_main_thread)
+        except RuntimeError:  # the main thread has ended: the later hooks will do
+            _hook_child_exit()
+
+
+def _after_main_thread() -> None:
+    _hook_child_exit()
+    _flush_all()
+
+
+def _hook_child_exit() -> None:
+    """In a child of `multiprocessing` whose target has returned, report losses before os._exit()."""
+    processes = sys.modules.get("multiprocessing.process")
+    if processes is None or processes.parent_process() is None:
+        return
+    exit_now = os._exit
+
+    def report_and_exit(status: int) -> NoReturn:
+        try:
+            if threading.current_thread() is threading.main_thread():  # any other means to end at once
+                _flush_and_report()
+        finally:
+            exit_now(status or (_LOST if _has_lost_records else 0))
+
+    os._exit = report_and_exit
 
 
 def _forget_parent() -> None:
@@ -163,10 +192,14 @@ def _can_run(loop: asyncio.AbstractEventLoop | None) -> bool:
     return loop is not None and not loop.is_closed()
 
 
-def _at_the_very_end(_next: _AfterExitHandlers | None = None) -> None:
+def _flush_and_report() -> None:
     _flush_all()
     for each in list(_unclosed):
         each._report_unclosed()
+
+
+def _at_the_very_end(_next: _AfterExitHandlers | None = None) -> None:
+    _flush_and_report()
     has_crashed = hasattr(sys, "last_value") and not hasattr(sys, "ps1")  # that has its own exit code
     if _has_lost_records and not has_crashed and not isinstance(sys.stderr, _FailingStderr):
         sys.stderr = _FailingStderr(sys.stderr)

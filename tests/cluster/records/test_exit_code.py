@@ -1,5 +1,6 @@
 """A program that does not close its producer waits for its records, and fails if it has lost one."""
 
+import multiprocessing
 import signal
 import subprocess
 import sys
@@ -131,3 +132,43 @@ def test_a_failure_that_on_delivery_gets_only_at_exit_is_a_loss(start, is_async)
     )
     program = start(f"{lingering}\nawait {SUBMIT.format('print')}", is_async)
     assert ("too large" in program.communicate(timeout=30 * UNIT_S)[0], program.returncode) == (True, LOST)
+
+
+CHILDREN = """
+import asyncio, multiprocessing, sys, threading, quorumlog
+where, topic, method = sys.argv[1:]
+REFUSED = bytes(2 << 20)
+unclosed = []
+def blocking(value=REFUSED):
+    unclosed.append(quorumlog.Client(where).producer(max_record_size=4 << 20))
+    unclosed[-1].submit(topic, value)
+def delivering():
+    blocking(b"delivered")
+def asynchronous():
+    async def main():
+        unclosed.append(quorumlog.AsyncClient(where).producer(max_record_size=4 << 20))
+        await unclosed[-1].submit(topic, REFUSED)
+    asyncio.run(main())
+def late_thread():
+    delivering()
+    threading.Thread(target=lambda: (threading.main_thread().join(), blocking())).start()
+if __name__ == "__main__":
+    context = multiprocessing.get_context(method)
+    children = [context.Process(target=each) for each in (blocking, asynchronous, late_thread, delivering)]
+    for child in children:
+        child.start()
+    for child in children:
+        child.join()
+        print(child.exitcode)
+"""
+
+
+@pytest.mark.parametrize("method", multiprocessing.get_all_start_methods())
+def test_a_child_of_multiprocessing_reports_a_loss_and_fails(node, tmp_path, method):
+    node.client().create_topic(tmp_path.name)
+    (program := tmp_path / "children.py").write_text(CHILDREN)
+    words = sys.executable, program, node.servers, tmp_path.name, method
+    done = subprocess.run(words, capture_output=True, text=True, timeout=60 * UNIT_S, check=True)
+    assert list(map(int, done.stdout.split())) == [LOST, LOST, LOST, 0], done.stderr
+    assert done.stderr.count("quorumlog: 1 record") == 3, done.stderr
+    assert node.client().end_offsets(tmp_path.name) == {0: 2}
