@@ -8,6 +8,9 @@ After the group's offsets are reset, the partition's next owner overwrites the s
 from a backup, it caps that offset at the partition's end. It does either only if the row's fence predates the
 reset or restore, so the change is made once.
 
+A partition without a row must not silently resume at an offset that was committed without this database; see
+consumer/group/claims.py.
+
 The optional column `mark` holds the saved offset and the timestamps of the last processed record. The
 consumer compares them with the log to detect a rollback; see consumer/history.py.
 """
@@ -18,14 +21,16 @@ import re
 import sys
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, Literal, TypeAlias, get_args
 
 from quorumlog.client.base.errors import GroupFenced, UnknownOption
 from quorumlog.client.base.records import Record
 from quorumlog.client.base.topic_partition import TopicPartition
+from quorumlog.client.consumer.group.claims import DetailedClaim, RowsMissing
 from quorumlog.client.consumer.group.options import Claim
-from quorumlog.client.consumer.group.partitions import DetailedClaim
 from quorumlog.client.consumer.history import Mark
+
+IfMissing: TypeAlias = Literal["raise", "rebuild", "adopt"]
 
 _TABLE: Final = "quorumlog_offsets"
 _COLUMNS: Final = (
@@ -58,12 +63,23 @@ _SAVE: Final = f"update {{table}} set next_offset = ? where {_KEY} and fence = ?
 class _Offsets:
     """The logic that SqlOffsets and AsyncpgOffsets share."""
 
-    def __init__(self, connect: Callable[[], Any], table: str = _TABLE) -> None:
-        """Create an offset store for one consumer. `connect` opens a short-lived database connection."""
+    def __init__(
+        self, connect: Callable[[], Any], table: str = _TABLE, *, if_missing: IfMissing = "raise"
+    ) -> None:
+        """Create an offset store for one consumer. `connect` opens a short-lived database connection.
+
+        `if_missing`: what to do if the group has committed an offset in the cluster, but the database has
+        none for that partition. "raise" stops the consumer with OffsetsMissing, "rebuild" reads the partition
+        from its start, and "adopt" resumes at the cluster's offset.
+        """
+        if if_missing not in get_args(IfMissing):
+            expected = ", ".join(get_args(IfMissing))
+            raise UnknownOption(f"if_missing: expected one of {expected}, got {if_missing!r}")
         if not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_.]*", table):
             raise UnknownOption(f"table: expected a name without quotes, got {table!r}")
         self._connect = connect
         self._table = table
+        self._if_missing = if_missing
         self._group = ""
         self._fences: dict[TopicPartition, int] = {}
         self._has_marks = False  # the table has that column
@@ -82,6 +98,18 @@ class _Offsets:
         """Return SQL parameters that cap a stored offset at the partition's end after a backup restore."""
         restored_ends = claim.restored_ends if isinstance(claim, DetailedClaim) else ()
         return [(end, end, *self._row(place), fence) for fence, end in restored_ends]
+
+    def _first_offset(self, claim: Claim) -> int | None:
+        """Return the offset for a new row, or None if the consumer must first ask the cluster."""
+        if not isinstance(claim, DetailedClaim) or self._if_missing == "adopt":
+            return claim.offset
+        return claim.offset if claim.sought_at or not claim.offset else claim.first_offset
+
+    def _complete(self, found: Mapping[TopicPartition, int | None]) -> dict[TopicPartition, int]:
+        """Return the offsets of a claim. Raises RowsMissing unless each partition has one."""
+        if missing := [place for place, offset in found.items() if offset is None]:
+            raise RowsMissing(missing, rebuilds=self._if_missing == "rebuild")
+        return {place: offset for place, offset in found.items() if offset is not None}
 
     def _resumed(self, place: TopicPartition, row: Mapping[str, Any]) -> int:
         """Return the offset in a database row, and keep the row's timestamps for detecting lost records."""
@@ -167,8 +195,9 @@ class SqlOffsets(_Offsets):
             connection.commit()
         finally:
             connection.close()
+        offsets = self._complete(found)
         self._fences.update({place: claim.fence for place, claim in claims.items()})
-        return found
+        return offsets
 
     def save(self, connection: Any, *records: Record[Any, Any]) -> None:
         """Mark these records as processed, within your open transaction on `connection`.
@@ -181,7 +210,7 @@ class SqlOffsets(_Offsets):
             if self._execute(connection, statement, *values).rowcount != 1:
                 raise self._refused(place)
 
-    def _claim(self, connection: Any, place: TopicPartition, claim: Claim) -> int:
+    def _claim(self, connection: Any, place: TopicPartition, claim: Claim) -> int | None:
         row, start = self._row(place), (claim.fence, claim.offset, claim.source)
         for values in self._rewinding(place, claim):
             self._execute(connection, _REWIND, *values)
@@ -189,8 +218,9 @@ class SqlOffsets(_Offsets):
         cursor = self._execute(connection, _FIND, *row)
         columns, found = _columns(cursor), cursor.fetchone()
         if found is None:
-            self._execute(connection, _BEGIN, *start, *row)
-            return claim.offset
+            if (first := self._first_offset(claim)) is not None:
+                self._execute(connection, _BEGIN, claim.fence, first, claim.source, *row)
+            return first
         found = dict(zip(columns, found.values() if isinstance(found, Mapping) else found, strict=True))
         if is_claimed:
             return self._resumed(place, found)
@@ -262,8 +292,9 @@ class AsyncpgOffsets(_Offsets):
                 }
         finally:
             await connection.close()
+        offsets = self._complete(found)
         self._fences.update({place: claim.fence for place, claim in claims.items()})
-        return found
+        return offsets
 
     async def save(self, connection: Any, *records: Record[Any, Any]) -> None:
         """Mark these records as processed, within your open transaction; see SqlOffsets.save()."""
@@ -276,7 +307,7 @@ class AsyncpgOffsets(_Offsets):
         query = "select 1 from pg_attribute where attrelid = to_regclass($1) and attname = 'mark'"
         return bool(await connection.fetchval(query, self._table))
 
-    async def _claim(self, connection: Any, place: TopicPartition, claim: Claim) -> int:
+    async def _claim(self, connection: Any, place: TopicPartition, claim: Claim) -> int | None:
         row, start = self._row(place), (claim.fence, claim.offset, claim.source)
         for values in self._rewinding(place, claim):
             await connection.execute(self._sql(_REWIND), *values)
@@ -285,13 +316,14 @@ class AsyncpgOffsets(_Offsets):
         if done == "UPDATE 1":
             return self._resumed(place, found)
         if found is None:
-            await connection.execute(self._sql(_BEGIN), *start, *row)
-        elif found["source"] != claim.source:  # of a topic or a log that is gone
-            await connection.execute(self._sql(_RENEW), *start, *row)
-            if self._has_marks:
-                await connection.execute(self._sql(_UNMARK), *row)
-        else:
+            if (first := self._first_offset(claim)) is not None:
+                await connection.execute(self._sql(_BEGIN), claim.fence, first, claim.source, *row)
+            return first
+        if found["source"] == claim.source:
             raise self._fenced(place)
+        await connection.execute(self._sql(_RENEW), *start, *row)  # of a topic or a log that is gone
+        if self._has_marks:
+            await connection.execute(self._sql(_UNMARK), *row)
         return claim.offset
 
     def _sql(self, statement: str) -> str:

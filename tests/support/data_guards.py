@@ -20,7 +20,7 @@ DATA_GUARDS = {
     ),
     "unit/client": (
         "core evidence exit_flush histories interruptions leaving mixed_batches outcomes producer slips "
-        "added_partitions kafka_configs topic_ids unread_deletions"
+        "added_partitions kafka_configs missing_offsets topic_ids unread_deletions"
     ),
     "unit/command": "destructive",
     "explore": "kept_seeds",

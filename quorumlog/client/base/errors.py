@@ -391,6 +391,16 @@ class WrongCluster(InvalidRequest):
     )
 
 
+class OffsetsMissing(InvalidRequest):
+    """The group has committed offsets in the cluster, but the database of its offset store has none."""
+
+    code = "OFFSETS_MISSING"
+    default_hint = (
+        'create the offset store with if_missing="rebuild" to read from the start, or with '
+        'if_missing="adopt" if the database already has the results of the earlier records'
+    )
+
+
 class MembershipRefused(QuorumlogError):
     """The membership change is not allowed, or not at the moment, and was not made. The message says why."""
 

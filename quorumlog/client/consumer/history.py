@@ -67,7 +67,8 @@ def _other_history(group: str, what: str) -> errors.WrongCluster:
             "restored from a backup"
         ),
         hint="in your offsets table, set `next_offset` to the first offset the log lost (after a restore, "
-        "the end of the backup) and `fence` to 0; or delete the group's rows, which can redeliver records",
+        "the end of the backup) and `fence` to 0; "
+        'or delete the group\'s rows, and pass if_missing="adopt", which can redeliver records',
     )
 
 

@@ -11,8 +11,8 @@ import pytest
 
 import quorumlog
 from quorumlog.client import GroupFenced, Record, SqlOffsets, TopicPartition
+from quorumlog.client.consumer.group.claims import DetailedClaim
 from quorumlog.client.consumer.group.options import Claim
-from quorumlog.client.consumer.group.partitions import DetailedClaim
 
 PLACE = TopicPartition("one", 0)
 Connect = Callable[[], Any]

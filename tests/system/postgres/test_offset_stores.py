@@ -13,8 +13,9 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from quorumlog.client import AsyncpgOffsets, GroupFenced, SqlOffsets
-from quorumlog.client.consumer.group.partitions import DetailedClaim
+import quorumlog
+from quorumlog.client import AsyncpgOffsets, GroupFenced, OffsetsMissing, SqlOffsets
+from quorumlog.client.consumer.group.claims import DetailedClaim
 from tests.support.client.offset_stores import (
     PLACE,
     check_two_starts,
@@ -64,6 +65,27 @@ async def test_the_same_with_asyncpg(postgres: str) -> None:
         await asyncio.gather(*(AsyncpgOffsets(connect, "made_together").create_table() for _ in range(6)))
     finally:
         await database.close()
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(("choice", "first"), [("rebuild", 0), ("adopt", 1)])
+async def test_asyncpg_needs_a_choice_for_a_committed_offset(postgres, tmp_path, choice, first):
+    asyncpg = pytest.importorskip("asyncpg")
+
+    async def first_offset(**options):
+        store = AsyncpgOffsets(lambda: asyncpg.connect(postgres), f"offsets_to_{choice}", **options)
+        await store.create_table()
+        async with log.consumer("one", group="billing", offsets=store) as consumer:
+            return (await consumer.getone()).offset
+
+    async with quorumlog.open_async(tmp_path) as log:
+        await log.create_topic("one")
+        for _ in range(2):
+            await log.append("one", b"x")
+        await log.commit_offsets("billing", {("one", 0): 1})
+        with pytest.raises(OffsetsMissing):
+            await first_offset()
+        assert await first_offset(if_missing=choice) == first
 
 
 def test_rows_may_be_dictionaries_and_connections_a_subclass(empty_postgres):

@@ -20,6 +20,7 @@ from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer import history
 from quorumlog.client.consumer.evidence import warn_of_left_loop
+from quorumlog.client.consumer.group.claims import DetailedClaim, RowsMissing, choose_first_offsets
 from quorumlog.client.consumer.group.offset_notes import OffsetNotes, metadata_of
 from quorumlog.client.consumer.group.options import Claim, GroupOptions, OffsetStore, OnPartitions
 from quorumlog.client.consumer.group.reading import GroupReading
@@ -39,13 +40,6 @@ _ASSIGNING_S: Final = 3.0  # a leader gathers members for up to two seconds befo
 _Assignment = service_pb2.GroupOffset
 _Key: TypeAlias = tuple[int, int, int]  # of an assignment: the topic's id, the partition and the fence
 _Value = TypeVar("_Value")
-
-
-class DetailedClaim(Claim):
-    """A partition assignment for an offset store, with the resets and restores that affect its offset."""
-
-    sought_at: int = 0  # a stored offset whose fence is lower is older than a seek
-    restored_ends: tuple[tuple[int, int], ...] = ()  # fence and offset: see GroupOffset
 
 
 class MemberPartitions:
@@ -210,6 +204,11 @@ class MemberPartitions:
             try:
                 stored = await self._stored(store, claims)
                 break
+            except RowsMissing as rows:
+                group = self.options.group
+                if not await choose_first_offsets(self._connection, group, rows, claims, assignments):
+                    self._stream.abort()
+                    return False
             except errors.GroupFenced as error:
                 log.warning("group %s: %s", self.options.group, error)
                 fences = {partition: claim.fence for partition, claim in claims.items()}
@@ -708,7 +707,7 @@ def _key(assignment: _Assignment) -> _Key:
     return assignment.topic_id, assignment.partition, assignment.granted_at
 
 
-def _claim_of(assignment: _Assignment) -> Claim:
+def _claim_of(assignment: _Assignment) -> DetailedClaim:
     claim = DetailedClaim(
         assignment.granted_at, assignment.offset, f"{assignment.topic_id}/{assignment.created_ms}"
     )
