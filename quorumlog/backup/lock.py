@@ -52,18 +52,28 @@ class Lock:
 
     def find_conflict(self, conflicts: Callable[[str, str], bool]) -> str:
         """Describe a running backup or prune that blocks this lock, or return "". Deletes stale locks."""
-        for name in self._target.names(LOCKS):
+        names = self._target.names(LOCKS)
+        for name in names:
             match = _NAME.fullmatch(name)
             if match is None or match[1] == self._stem or not conflicts(match[2], match[3]):
                 continue
             stem, kind, began = match.groups()
             alive = began
-            with suppress(BackupError):  # it was not renewed yet
-                alive = self._target.read(f"{stem}.time").decode(errors="replace")
+            if f"{stem}.time" in names:  # else it was not renewed yet
+                alive = self._renewed_at(f"{stem}.time") or began
             if alive > id_at(time.time() - STALE_S):
                 return f"a {kind} that started at {began}"
             self._target.delete(name)
         return ""
+
+    def _renewed_at(self, name: str) -> str:
+        """Read a `.time` file, or return "" if it is gone. A failed read does not make its lock stale."""
+        try:
+            return self._target.read(name).decode(errors="replace")
+        except BackupError:
+            if name in self._target.names(LOCKS):
+                raise
+            return ""
 
     def check(self) -> None:
         """Raise BackupError if another process has deleted this lock."""

@@ -67,8 +67,7 @@ def health(options: Options) -> int:
     if not cause and destination.cluster is not None:
         import asyncio
 
-        if cause := asyncio.run(_wrong_cluster(destination, address, options.timeout)):
-            status = "WRONG_CLUSTER"
+        status, cause = asyncio.run(_check_cluster(destination, address, options.timeout)) or (status, "")
     value = {"address": address, "service": options.service, "status": status, "error": cause}
     if not print_structured(value, options.output):
         if cause:
@@ -99,21 +98,24 @@ def _ask(address: str, tls: Tls | None, service: str, timeout_s: float) -> tuple
     return health_pb2.HealthCheckResponse.ServingStatus.Name(answer.status), ""
 
 
-async def _wrong_cluster(destination: Destination, address: str, timeout_s: float) -> str:
-    """Return the node's refusal if it belongs to another cluster. gRPC's health check cannot tell."""
-    from quorumlog.client.base.errors import QuorumlogError, WrongCluster
+async def _check_cluster(destination: Destination, address: str, timeout_s: float) -> tuple[str, str] | None:
+    """Return a status and its cause if the node may be of another cluster. The health check cannot tell."""
+    from quorumlog.client.base.errors import ConnectionFailed, QuorumlogError, Timeout, WrongCluster
     from quorumlog.client.connection.endpoints import Target
     from quorumlog.proto.service_pb2 import StatusRequest
 
     link = destination.link()
     try:
         await link.call(Target(address), StatusRequest(local=True), timeout_s)
-    except QuorumlogError as error:
-        # Other errors do not count: a health check needs no permission, but this request does.
-        return error.message if isinstance(error, WrongCluster) else ""
+    except WrongCluster as error:
+        return "WRONG_CLUSTER", error.message
+    except (ConnectionFailed, Timeout) as error:
+        return "UNREACHABLE", f"cannot check the node's cluster: {error.message}"
+    except QuorumlogError:
+        pass  # a health check needs no permission, but this request does
     finally:
         await link.close()
-    return ""
+    return None
 
 
 def _await_serving(address: str, tls: Tls | None, service: str, timeout_s: float) -> None:

@@ -171,6 +171,14 @@ def test_a_lock_that_is_renewed_does_not_become_stale(target, monkeypatch):
     with old:
         eventually(lambda: any(name.endswith(".time") for name in target.names("locks")), "it is renewed")
         assert lock.Lock(target, "prune").find_conflict(lambda kind, began: True)
+
+        class Throttled(DirectoryTarget):
+            def read(self, name):
+                raise BackupError("SlowDown")
+
+        with pytest.raises(BackupError, match="SlowDown"):
+            lock.Lock(Throttled(target._path), "prune").find_conflict(lambda kind, began: True)
+        old.check()
     assert not target.names("locks")
 
 

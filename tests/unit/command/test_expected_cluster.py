@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 import quorumlog
+from quorumlog.client.network.network_link import NetworkLink
 from quorumlog.command.main import main
 from quorumlog.command.shell.connection import destination_of
 from quorumlog.command.shell.options import Options
@@ -103,3 +104,14 @@ async def test_the_backup_process_checks_the_name(node, client, line, capsys) ->
     assert await run(line) == 1
     assert "'elsewhere'" in capsys.readouterr().err
     assert [each.name for each in await client.list_topics()] == ["a", "b"]
+
+
+@pytest.mark.slow
+async def test_health_fails_if_the_check_of_the_name_times_out(node, monkeypatch, capsys) -> None:
+    async def time_out(*_arguments):
+        raise quorumlog.client.Timeout("request timed out")
+
+    monkeypatch.setattr(NetworkLink, "call", time_out)
+    use_profile(node.address, "elsewhere")
+    assert await run("health") == 1
+    assert "cannot check" in capsys.readouterr().err
