@@ -631,16 +631,20 @@ class TrimTopicRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., starts: _Optional[_Iterable[_Union[PartitionOffset, _Mapping]]] = ..., topic_id: _Optional[int] = ...) -> None: ...
 
 class RedactRequest(_message.Message):
-    __slots__ = ("name", "records", "topic_id", "key")
+    __slots__ = ("name", "records", "topic_id", "key", "erases_tombstone", "tombstoned_key")
     NAME_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
+    ERASES_TOMBSTONE_FIELD_NUMBER: _ClassVar[int]
+    TOMBSTONED_KEY_FIELD_NUMBER: _ClassVar[int]
     name: str
     records: _containers.RepeatedCompositeFieldContainer[PartitionOffset]
     topic_id: int
     key: bytes
-    def __init__(self, name: _Optional[str] = ..., records: _Optional[_Iterable[_Union[PartitionOffset, _Mapping]]] = ..., topic_id: _Optional[int] = ..., key: _Optional[bytes] = ...) -> None: ...
+    erases_tombstone: bool
+    tombstoned_key: bytes
+    def __init__(self, name: _Optional[str] = ..., records: _Optional[_Iterable[_Union[PartitionOffset, _Mapping]]] = ..., topic_id: _Optional[int] = ..., key: _Optional[bytes] = ..., erases_tombstone: bool = ..., tombstoned_key: _Optional[bytes] = ...) -> None: ...
 
 class PartitionOffset(_message.Message):
     __slots__ = ("partition", "offset")
@@ -1184,12 +1188,14 @@ class DiagnoseResponse(_message.Message):
     def __init__(self, log: _Optional[_Iterable[str]] = ..., files: _Optional[_Iterable[str]] = ..., platform: _Optional[str] = ...) -> None: ...
 
 class SetSettingRequest(_message.Message):
-    __slots__ = ("key", "value")
+    __slots__ = ("key", "value", "force")
     KEY_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
+    FORCE_FIELD_NUMBER: _ClassVar[int]
     key: str
     value: str
-    def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    force: bool
+    def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ..., force: bool = ...) -> None: ...
 
 class SetSettingResponse(_message.Message):
     __slots__ = ("token", "warnings")

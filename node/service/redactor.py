@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Final
 
 from quorumlog.node.base.leadership import Leadership
 from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.config.node_config import Limits
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -26,7 +27,14 @@ from quorumlog.node.service.letter_search import (
     is_copy_from,
     topics_with_copies,
 )
-from quorumlog.node.service.redaction import MAX_KEY_VALUES, hidden_remains, offsets_of_key, offsets_to_redact
+from quorumlog.node.service.redaction import (
+    ENTRIES_IN_FLIGHT,
+    MAX_KEY_VALUES,
+    hidden_remains,
+    offsets_of_key,
+    offsets_to_redact,
+)
+from quorumlog.node.service.tombstones import append_tombstones, refuse_if_deleted
 from quorumlog.node.tiering.custody import Custody
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.deadline import Deadline
@@ -35,7 +43,6 @@ from quorumlog.proto.records_pb2 import Record
 
 _MANIFEST_S: Final = 3.0  # how long a redaction waits until the bucket of tiered storage has it
 _AUDITED_OFFSETS: Final = 1_000  # a key may have a million values
-_ENTRIES_IN_FLIGHT: Final = 64  # they share fsyncs, and leave room in Raft's queue for other writes
 _COPY_SEARCHES_MAX: Final = 8  # a key that is still written could keep getting new copies
 
 
@@ -46,7 +53,13 @@ class Redactor:
     """
 
     def __init__(
-        self, raft_group: RaftGroup, jobs: JobControl, custody: Custody | None, call: Call, left_s: float
+        self,
+        raft_group: RaftGroup,
+        jobs: JobControl,
+        custody: Custody | None,
+        limits: Limits,
+        call: Call,
+        left_s: float,
     ) -> None:
         self.raft_index = 0
         self.warnings: list[str] = []
@@ -55,6 +68,7 @@ class Redactor:
         self._reader = raft_group.reader
         self._jobs = jobs
         self._custody = custody
+        self._limits = limits
         self._call = call
         self._deadline = Deadline.after(left_s, asyncio.get_running_loop().time)
         self._redacted = defaultdict[tuple[int, int], set[int]](set)  # by topic id and partition
@@ -90,25 +104,40 @@ class Redactor:
                 await self._announce(letters)
                 searches.append((letters, found[letters.topic_id]))
 
-    async def redact_key(self, topic: Topic, key: bytes) -> int:
-        """Erase a key's records and their copies. Return the number of those in the topic itself."""
+    async def redact_key(self, topic: Topic, key: bytes, *, tombstone: bool | None) -> int:
+        """Erase a key's records and their copies. Return the number of those in the topic itself.
+
+        `tombstone`: whether to leave tombstones; None if the caller has not chosen. The count omits the
+        tombstones that new ones replace, so that a repeated call returns 0.
+        """
         # A deposed leader would miss the newest records, and might have no entry to propose.
         await Leadership(self._raft_group.consensus).confirm(self._deadline.left_s / 2)
         self.raft_index = self._machine.applied_index
-        since_ms = self._machine.time_ms
+        since_ms, tombstoned = self._machine.time_ms, None
+        if tombstone is None:
+            await refuse_if_deleted(self._raft_group, topic, key)
+        elif tombstone:
+            tombstoned = await append_tombstones(
+                self._raft_group, topic, key, self._call, self._limits, self._deadline
+            )
+            self.raft_index = tombstoned.raft_index
+        replaced = {} if tombstoned is None else tombstoned.replaced
 
-        def note_time(record: Record) -> bool:
+        def is_wanted(record: Record) -> bool:
             nonlocal since_ms
             since_ms = min(since_ms, record.append_time_ms)
-            return True
+            return tombstoned is None or tombstoned.precedes(record)
 
-        erased = await self._erase(topic, key, note_time)
+        erased = await self._erase(topic, key, is_wanted, replaced.values())
         for _ in range(_COPY_SEARCHES_MAX):  # a queue may have copied a copy while it was being searched for
             if not await self._erase_copies(topic, key):
                 break
         if erased:  # the letter of an oversized record has no key, but its error text can quote the record
             await self._erase_letters(topic, erased, since_ms)
-        return sum(map(len, erased.values()))
+        uncounted = {
+            (each.partition, each.offset) for each in replaced.values() if not each.HasField("value")
+        }
+        return sum((number, offset) not in uncounted for number in erased for offset in erased[number])
 
     async def _erase_copies(self, topic: Topic, key: bytes) -> int:
         """Return the number of partitions that had copies."""
@@ -124,15 +153,19 @@ class Redactor:
         return count
 
     async def _erase(
-        self, topic: Topic, key: bytes, is_wanted: Callable[[Record], bool]
+        self, topic: Topic, key: bytes, is_wanted: Callable[[Record], bool], seen: Collection[Record] = ()
     ) -> Mapping[int, set[int]]:
-        """Redact the wanted records of a key in one topic, cancel their jobs, and return their offsets."""
+        """Redact the wanted records of a key in one topic, cancel their jobs, and return their offsets.
+
+        If a compaction has just removed all of them, it redacts those `seen` before, to erase the undo files.
+        """
         erased = defaultdict[int, set[int]](set)
         try:
             is_complete = False
             while not is_complete:
                 archived_at = self._archived_at(topic)
                 found = await offsets_of_key(self._raft_group, topic, key, is_wanted, self._warn)
+                found = found or {each.partition: [each.offset] for each in seen}
                 is_complete = await self._redact_found(topic, found, archived_at, erased)
         except Refusal:
             await self._jobs.cancel_redacted(topic, erased)  # a repeated call no longer finds these
@@ -160,8 +193,8 @@ class Redactor:
 
         # Only the last entry may exceed the limit on pending redactions, so the largest goes last.
         numbers = sorted({*found, *remains}, key=lambda each: len(found.get(each, ())))
-        for first in range(0, len(numbers), _ENTRIES_IN_FLIGHT):
-            step = map(redact, numbers[first : first + _ENTRIES_IN_FLIGHT])
+        for first in range(0, len(numbers), ENTRIES_IN_FLIGHT):
+            step = map(redact, numbers[first : first + ENTRIES_IN_FLIGHT])
             for error in filter(None, await asyncio.gather(*step, return_exceptions=True)):
                 is_busy = isinstance(error, Refusal) and error.refused.reason is Reason.BUSY
                 if is_busy and self._archived_at(topic) != archived_at:

@@ -2355,7 +2355,9 @@ class Client(Surface):
             self._client.redact(name, partition, offset, topic_id=topic_id), _write(self._client)
         )
 
-    def redact_key(self, topic: str, key: bytes, *, topic_id: int | None = None) -> int:
+    def redact_key(
+        self, topic: str, key: bytes, *, tombstone: bool | None = None, topic_id: int | None = None
+    ) -> int:
         """Erase all records of a key permanently, and return their number. Raises UnknownTopic.
 
         It also cancels their jobs, and erases their delayed copies and dead letters, which it does not count.
@@ -2363,9 +2365,15 @@ class Client(Surface):
         the call may remain. If the call fails, repeat it. The count omits what an earlier attempt has
         erased, including one that the client has retried by itself.
 
+        `tombstone`: True leaves a tombstone after the erased records, in each partition that had one of them,
+        so that consumers delete their copies. That needs the role `produce` too. False leaves no record. By
+        default none is left either, but if the key's newest record is a tombstone, which a consumer may not
+        have read yet, the call raises InvalidRequest and erases nothing.
         `topic_id`: raise TopicReplaced if the topic has been recreated since it had this id.
         """
-        return self._thread.run(self._client.redact_key(topic, key, topic_id=topic_id), _write(self._client))
+        return self._thread.run(
+            self._client.redact_key(topic, key, tombstone=tombstone, topic_id=topic_id), _write(self._client)
+        )
 
     def ensure_topic(
         self,
@@ -2589,15 +2597,18 @@ class Client(Surface):
         """
         self._thread.run(self._client.use_key(key_id, rewrite=rewrite), _write(self._client))
 
-    def set_setting(self, key: str, value: str) -> None:
+    def set_setting(self, key: str, value: str, *, force: bool = False) -> None:
         """Change a cluster-wide setting, such as "log.retention_age" to "7d". Raises InvalidRequest.
 
         Only settings that settings() reports as `replicated` can be changed. `value` is written as in a
         configuration file; "none" removes a limit, and "default" reverts to the nodes' own configuration, or
         else to the built-in default. If a wrong clock has pushed append times into the future, set "log.time"
         to "now" to reset them.
+
+        `force`: change "tiering.bucket" even if the old bucket does not respond or cannot be purged. Its
+        objects then keep the records that you redact.
         """
-        self._thread.run(self._client.set_setting(key, value), _write(self._client))
+        self._thread.run(self._client.set_setting(key, value, force=force), _write(self._client))
 
     def list_grants(self, *, consistency: Consistency = "session") -> tuple[Grant, ...]:
         """Return the grants (ACL entries) by id, except those defined in nodes' configuration files."""

@@ -48,6 +48,12 @@ _MOST: Final = 2**63 - 1
 @click.argument("partition", type=whole(0, 2**31 - 1), required=False, metavar="[PARTITION")
 @click.argument("offset", type=whole(0, _MOST), required=False, metavar="OFFSET]")
 @click.option("--key", metavar="KEY", help="erase all records with exactly this key, in all partitions")
+@click.option(
+    "--tombstone/--no-tombstone",
+    default=None,
+    help="with --key: leave a tombstone, so that consumers delete their copies; "
+    "you must choose if the key's newest record is one",
+)
 def redact(options: Options) -> int:
     """Permanently erase a record, or a key. It is unreadable at once, and removed from the disks soon after.
 
@@ -57,6 +63,8 @@ def redact(options: Options) -> int:
     if options.key is None:
         if options.offset is None:
             raise click.UsageError("specify PARTITION and OFFSET, or --key")
+        if options.tombstone is not None:
+            raise click.UsageError("--tombstone and --no-tombstone require --key")
         what = f"the record {options.topic}/{options.partition} at {options.offset}"
     else:
         if options.partition is not None:
@@ -111,8 +119,11 @@ async def _redact_record(client: AsyncClient, topic: Topic, options: Options) ->
 
 async def _redact_key(client: AsyncClient, topic: Topic, options: Options) -> tuple[dict[str, int], str]:
     """Like `_redact_record`. The result omits the key, because it often ends up in a log."""
-    count = await client.redact_key(topic.name, os.fsencode(options.key), topic_id=topic.topic_id)
-    return {"redacted": count}, f"{topic.name}: redacted {pluralize(count, 'record')} of the key"
+    count = await client.redact_key(
+        topic.name, os.fsencode(options.key), tombstone=options.tombstone, topic_id=topic.topic_id
+    )
+    summary = f"{topic.name}: redacted {pluralize(count, 'record')} of the key"
+    return {"redacted": count}, summary + (" and left a tombstone" if options.tombstone else "")
 
 
 async def _lagging_nodes(client: AsyncClient) -> list[str]:

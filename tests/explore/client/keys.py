@@ -286,7 +286,7 @@ class Run:
         key = self._random.choice(KEYS)
         own = ledger.of_key(key, ledger.written.values())
         self._remember_files()
-        erased = await self.log.redact_key(ledger.name, key)
+        erased = await self.log.redact_key(ledger.name, key, tombstone=False)
         if not any(each.traits & {"aborted", "compacted"} for each in own):
             present = ledger.of_key(key)
             is_compacted = await self._is_compacted(ledger)

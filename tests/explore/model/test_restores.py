@@ -10,6 +10,8 @@ from quorumlog.backup.index import BackupError
 from quorumlog.client import InvalidRequest
 from quorumlog.node.cleaner import planner, transfers
 from quorumlog.node.tiering import sweeper
+from quorumlog.storage.errors import StoreUnavailable
+from quorumlog.storage.tiering.bucket import Bucket
 from quorumlog.storage.tiering.manifest import index_of, order_of
 from tests.explore.model.kafka import raft_group_of
 from tests.explore.model.machine import COMPACTED, LARGE, TIERED, UNTIERED, LogModel
@@ -162,7 +164,7 @@ def test_a_former_bucket_is_named_and_restores_no_later_redaction(model, caplog,
     if not failing:
         model.restart(is_killed=False)
     with patch.object(model.store, "failing", failing):
-        run(model.log.set_setting("tiering.bucket", "none"))
+        run(model.log.set_setting("tiering.bucket", "none", force=bool(failing)))
     assert folder in caplog.text
     model.restart(is_killed=False)
     caplog.clear()
@@ -180,6 +182,26 @@ def test_a_former_bucket_is_named_and_restores_no_later_redaction(model, caplog,
         run(model.log.set_setting("tiering.former_buckets", URL))
     run(model.log.set_setting("tiering.former_buckets", "none"))
     assert not raft_group_of(model.log).machine.tiering.former
+
+
+@pytest.mark.parametrize("fault", ["throttled", "no response", "many pages"])
+def test_a_listing_that_does_not_end_is_no_empty_bucket(model, fault):
+    listed = Bucket.versions
+
+    def versions(bucket, prefix):
+        if fault == "many pages":
+            yield from listed(bucket, prefix)
+        raise StoreUnavailable("SlowDown") if fault == "throttled" else TimeoutError
+
+    run = model.world.run
+    model.tier(which=0, change=UNTIERED, batches=[], pause_s=6)
+    advice = "tiering purge" if fault == "many pages" else "--force"
+    with patch.object(Bucket, "versions", versions):
+        with pytest.raises(InvalidRequest, match=advice):
+            run(model.log.set_setting("tiering.bucket", "none"))
+        run(model.log.set_setting("tiering.bucket", "none", force=True))
+    with pytest.raises(BackupError):  # the objects are hidden from restores, even without a listing
+        restored(model)
 
 
 def test_a_purged_bucket_is_left_without_a_warning(model, caplog):

@@ -66,6 +66,17 @@ async def test_a_key_is_redacted_only_with_consent(node, client):
     ).out == "other\n" * 3
 
 
+@pytest.mark.slow
+async def test_a_redaction_leaves_or_erases_a_tombstone_as_chosen(node, client):
+    redact = "-s", node.address, "redact", "chats", "--key", "a.a", "--yes"
+    assert "left a tombstone" in (await run(None, *redact, "--tombstone")).out
+    unchosen = await run(None, *redact)
+    assert (unchosen.code != 0, "--no-tombstone" in unchosen.err) == (True, True)
+    assert (await client.read_last("chats", b"a.a")).value is None
+    assert (await run(None, *redact, "--no-tombstone")).code == 0
+    assert await client.read_last("chats", b"a.a") is None
+
+
 @pytest.mark.parametrize(
     ("command", "message"),
     [
@@ -77,6 +88,7 @@ async def test_a_key_is_redacted_only_with_consent(node, client):
         ("redact a --yes", "specify PARTITION and OFFSET, or --key"),
         ("redact a 0 --yes", "specify PARTITION and OFFSET, or --key"),
         ("redact a 0 1 --key k --yes", "cannot be combined"),
+        ("redact a 0 1 --tombstone --yes", "require --key"),
         ("redact a --key= --yes", "is a shell variable unset"),
     ],
 )

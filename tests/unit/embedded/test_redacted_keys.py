@@ -6,8 +6,10 @@ import logging
 import pytest
 
 import quorumlog
-from quorumlog.client import InvalidRequest, TopicReplaced, UnknownTopic
+from quorumlog.client import DeletesMissed, InvalidRequest, TopicReplaced, UnknownTopic
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.service import redaction, redactor
+from quorumlog.proto.reason import Reason
 from quorumlog.proto.service_pb2 import ConfigureTopicRequest, RedactRequest
 from tests.support.embedded.cleaning import group_of, is_on_disk, purge
 from tests.support.older_level import older_level
@@ -71,7 +73,7 @@ async def test_a_key_is_erased_from_all_partitions_and_named_in_no_log(tmp_path,
                 await producer.send("users", SECRET, KEY, partition=partition)
                 await producer.send("users", b"kept", b"alan", partition=partition)
             await producer.send("users", None, KEY, partition=0)
-        assert await log.redact_key("users", KEY) == 4
+        assert await log.redact_key("users", KEY, tombstone=False) == 4
         assert await values(log, "users") == [b"kept"] * 3
         assert await is_erased(tmp_path)
         assert await log.redact_key("users", KEY) == 0
@@ -242,3 +244,103 @@ async def test_the_keyless_letter_of_an_oversized_record_is_erased(tmp_path):
         assert await values(log, "dead") == [None]
         assert await log.redact_key("mails", b"ada") == 1
         assert await values(log, "dead") == []
+
+
+async def records(log):
+    async with log.consumer("users", end="latest") as consumer:
+        return sorted([(each.partition, each.value, each.headers) async for each in consumer])
+
+
+async def project(log, copies):
+    """Apply new records to `copies`, which has an entry for each partition and key."""
+    async with log.consumer("users", group="projection") as consumer:
+        while batch := await consumer.getmany(timeout_ms=5_000):
+            for each in batch:
+                copies[each.partition, each.key] = each.value
+    return {place: value for place, value in copies.items() if value is not None}
+
+
+@in_virtual_time
+@pytest.mark.parametrize("failing", [None, 0, 2])
+async def test_a_lagging_projection_gets_a_tombstone_in_each_partition(tmp_path, monkeypatch, failing):
+    erase, copies = redactor.Redactor._redact, {}
+
+    async def fail_halfway(self, place, *others):
+        if place.number == failing:
+            monkeypatch.undo()
+            raise Refusal(Reason.BUSY, "the client retries this")
+        await erase(self, place, *others)
+
+    async with open_log(tmp_path) as log:
+        await log.create_topic("users", 4)
+        for partition in (0, 2, 2):
+            await log.append("users", SECRET, KEY, partition=partition)
+        assert len(await project(log, copies)) == 2
+        monkeypatch.setattr(redactor.Redactor, "_redact", fail_halfway)
+        assert await log.redact_key("users", KEY, tombstone=True) == {None: 3, 0: 1, 2: 2}[failing]
+        assert await log.redact_key("users", KEY, tombstone=True) == 0
+        assert await records(log) == [(0, None, ()), (2, None, ())]
+        assert await project(log, copies) == {}
+        await asyncio.sleep(60)
+        assert not is_on_disk(tmp_path, SECRET)
+
+
+def test_a_key_that_ends_with_a_tombstone_needs_a_choice(tmp_path):
+    with quorumlog.open(tmp_path) as log:
+        log.create_topic("users", 2, key_guards=True)
+        log.append("users", SECRET, KEY, partition=1)
+        log.append("users", None, KEY, headers={"why": SECRET}, partition=0)
+        with pytest.raises(InvalidRequest, match=r"tombstone=True.*tombstone=False"):
+            log.redact_key("users", KEY)
+        with pytest.raises(TypeError, match="tombstone"):
+            log.redact_key("users", KEY, tombstone="no")
+        assert len(log.read_key("users", KEY)) == 2
+        assert log.redact_key("users", KEY, tombstone=True) == 1
+        assert [(each.value, each.headers) for each in log.read_key("users", KEY)] == [(None, ())] * 2
+        log.append("users", b"", KEY)  # an empty value is no tombstone
+        assert log.redact_key("users", KEY) == 3
+
+
+def test_a_key_whose_records_were_trimmed_gets_a_tombstone_in_its_own_partition(tmp_path):
+    with quorumlog.open(tmp_path) as log:
+        log.create_topic("users", 7)
+        written = log.append("users", SECRET, KEY)
+        log.trim_topic("users", "latest")
+        assert log.redact_key("users", KEY, tombstone=True) == 0
+        (left,) = log.read_key("users", KEY)
+        assert (left.partition, left.value) == (written.partition, None)
+
+
+@in_virtual_time
+async def test_values_that_a_tombstone_has_compacted_away_are_erased_too(tmp_path, monkeypatch):
+    search = redactor.offsets_of_key
+
+    async def after_a_compaction(*arguments):
+        monkeypatch.undo()
+        await seal_segment(log)
+        await log.alter_topic("users", cleanup="compact", max_compaction_lag="1s")
+        while len(await log.read_key("users", KEY)) > 1:  # noqa: ASYNC110 - in virtual time
+            await asyncio.sleep(0.1)
+        return await search(*arguments)
+
+    async with open_log(tmp_path) as log:
+        await log.create_topic("users")
+        await log.append("users", SECRET, KEY)
+        monkeypatch.setattr(redactor, "offsets_of_key", after_a_compaction)
+        await log.redact_key("users", KEY, tombstone=True)
+        await asyncio.sleep(60)
+        assert not is_on_disk(tmp_path, SECRET)
+        assert await records(log) == [(0, None, ())]
+
+
+@in_virtual_time
+async def test_a_projection_that_lags_beyond_the_tombstone_is_told(tmp_path):
+    async with open_log(tmp_path) as log:
+        await log.create_topic("users")
+        await log.append("users", SECRET, KEY)
+        assert await project(log, {})
+        await log.redact_key("users", KEY, tombstone=True)
+        await log.append("users", b"kept", b"alan")
+        await compact(log, lambda files: any(files.deletes_gone))
+        with pytest.raises(DeletesMissed):
+            await project(log, {})

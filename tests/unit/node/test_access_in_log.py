@@ -205,6 +205,15 @@ async def test_a_certificate_without_a_role_or_a_grant_has_no_access(node, ops, 
         await wiki.close()
 
 
+async def test_a_redaction_leaves_a_tombstone_only_for_a_caller_that_may_produce(node, ops, authority):
+    await ops.create_topic("users")
+    await ops.append("users", b"secret", b"ada")
+    async with AsyncClient(node.address, tls=authority.client("eraser", ["redact"])) as eraser:
+        with pytest.raises(PermissionDenied, match="produce"):
+            await eraser.redact_key("users", b"ada", tombstone=True)
+        assert await eraser.redact_key("users", b"ada") == 1
+
+
 async def test_without_grants_a_worker_joins_the_queue_of_another_client(node, ops, authority):
     for name in ("pay", "refund", "dead"):
         await ops.create_topic(name)
