@@ -1188,14 +1188,14 @@ class DiagnoseResponse(_message.Message):
     def __init__(self, log: _Optional[_Iterable[str]] = ..., files: _Optional[_Iterable[str]] = ..., platform: _Optional[str] = ...) -> None: ...
 
 class SetSettingRequest(_message.Message):
-    __slots__ = ("key", "value", "force")
+    __slots__ = ("key", "value", "abandon_objects")
     KEY_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
-    FORCE_FIELD_NUMBER: _ClassVar[int]
+    ABANDON_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     key: str
     value: str
-    force: bool
-    def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ..., force: bool = ...) -> None: ...
+    abandon_objects: bool
+    def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ..., abandon_objects: bool = ...) -> None: ...
 
 class SetSettingResponse(_message.Message):
     __slots__ = ("token", "warnings")

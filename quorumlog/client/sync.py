@@ -2597,7 +2597,7 @@ class Client(Surface):
         """
         self._thread.run(self._client.use_key(key_id, rewrite=rewrite), _write(self._client))
 
-    def set_setting(self, key: str, value: str, *, force: bool = False) -> None:
+    def set_setting(self, key: str, value: str, *, abandon_objects: bool = False) -> None:
         """Change a cluster-wide setting, such as "log.retention_age" to "7d". Raises InvalidRequest.
 
         Only settings that settings() reports as `replicated` can be changed. `value` is written as in a
@@ -2605,10 +2605,12 @@ class Client(Surface):
         else to the built-in default. If a wrong clock has pushed append times into the future, set "log.time"
         to "now" to reset them.
 
-        `force`: change "tiering.bucket" even if the old bucket does not respond or cannot be purged. Its
-        objects then keep the records that you redact.
+        `abandon_objects`: change "tiering.bucket" even if the old bucket does not respond or is not purged.
+        Its objects then keep the records that you redact.
         """
-        self._thread.run(self._client.set_setting(key, value, force=force), _write(self._client))
+        self._thread.run(
+            self._client.set_setting(key, value, abandon_objects=abandon_objects), _write(self._client)
+        )
 
     def list_grants(self, *, consistency: Consistency = "session") -> tuple[Grant, ...]:
         """Return the grants (ACL entries) by id, except those defined in nodes' configuration files."""

@@ -76,7 +76,9 @@ async def get(options: Options) -> int:
 @click.argument("key", metavar="KEY")
 @click.argument("value", metavar="VALUE")
 @click.option(
-    "--force", is_flag=True, help="change tiering.bucket even if the old bucket fails or has objects"
+    "--abandon-objects",
+    is_flag=True,
+    help="change tiering.bucket even if the old bucket fails or has objects",
 )
 def set_(options: Options) -> int:
     """Change a setting of the whole cluster, without a restart.
@@ -104,7 +106,7 @@ async def _set(options: Options) -> int:
         known = await client.settings()
         if not _named(options.key, known).replicated:
             _refuse(options.key, known)
-        await client.set_setting(options.key, options.value, force=options.force)
+        await client.set_setting(options.key, options.value, abandon_objects=options.abandon_objects)
         value = _named(options.key, await client.settings()).value
     if not print_structured({options.key: value}, options.output):
         print_result(f"{options.key} = {value or NOT_SET}")

@@ -164,7 +164,7 @@ def test_a_former_bucket_is_named_and_restores_no_later_redaction(model, caplog,
     if not failing:
         model.restart(is_killed=False)
     with patch.object(model.store, "failing", failing):
-        run(model.log.set_setting("tiering.bucket", "none", force=bool(failing)))
+        run(model.log.set_setting("tiering.bucket", "none", abandon_objects=bool(failing)))
     assert folder in caplog.text
     model.restart(is_killed=False)
     caplog.clear()
@@ -195,11 +195,11 @@ def test_a_listing_that_does_not_end_is_no_empty_bucket(model, fault):
 
     run = model.world.run
     model.tier(which=0, change=UNTIERED, batches=[], pause_s=6)
-    advice = "tiering purge" if fault == "many pages" else "--force"
+    advice = "tiering purge" if fault == "many pages" else "--abandon-objects"
     with patch.object(Bucket, "versions", versions):
         with pytest.raises(InvalidRequest, match=advice):
             run(model.log.set_setting("tiering.bucket", "none"))
-        run(model.log.set_setting("tiering.bucket", "none", force=True))
+        run(model.log.set_setting("tiering.bucket", "none", abandon_objects=True))
     with pytest.raises(BackupError):  # the objects are hidden from restores, even without a listing
         restored(model)
 
