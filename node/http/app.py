@@ -25,9 +25,11 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 
+from quorumlog.node.http.api.errors import error_json
 from quorumlog.node.http.server import CERTIFICATE
 from quorumlog.node.http.sites import Sites
 from quorumlog.node.http.viewers import Viewers
+from quorumlog.node.machine.result import Refused
 from quorumlog.node.requests.call import Caller
 from quorumlog.node.requests.refusal_table import refused_for
 from quorumlog.node.requests.runner import CallRunner
@@ -79,7 +81,8 @@ class HttpApp:
         self._sites = sites
         self._runner = runner
         self._viewers = viewers
-        self.asgi = Starlette(routes=[self._route(path, handler) for path, handler in handlers.items()])
+        routes = [self._route(path, handler) for path, handler in handlers.items()]
+        self.asgi = Starlette(routes=routes, exception_handlers={404: _not_found})
 
     def _route(self, path: str, handler: Handler) -> Route:
         async def handle(request: Request) -> Response:
@@ -106,6 +109,14 @@ class HttpApp:
             refused = refused_for(error)
             body = {"reason": refused.reason.value, "message": refused.message}
             return JSONResponse(body, _STATUS_CODES.get(refused.reason, 500))
+
+
+async def _not_found(request: Request, error: Exception) -> Response:
+    """Respond to an unknown path. With `http.records`, requests under /v1 never get here."""
+    if not f"{request.scope['path']}/".startswith("/v1/"):
+        return PlainTextResponse("Not Found", 404, _HEADERS)
+    message = "this node does not serve /v1: set http.records = true, or QUORUMLOG_HTTP__RECORDS=true"
+    return Response(error_json(Refused(Reason.BAD_REQUEST, message)), 404, _HEADERS, "application/json")
 
 
 class PageFiles:

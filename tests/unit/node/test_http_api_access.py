@@ -31,8 +31,10 @@ ALLOW_ORIGIN = "access-control-allow-origin"
 async def test_the_port_is_read_only_by_default(start_node):
     node = await start_node(http__listen="127.0.0.1:0")
     await node.create("orders")
-    assert (await post(node, values("a"))).status == 404
-    assert (await read(node)).status == 404
+    for response in (await post(node, values("a")), await read(node), await read(node, "/v1/openapi.json")):
+        assert refusal(response) == (404, "BAD_REQUEST")
+        assert "set http.records" in response.json["message"]
+    assert b"http.records" not in (await read(node, "/v10")).body
 
 
 @pytest.mark.parametrize("value", ["*", "null", "https://*.example", "https://a.example/", "a.example"])
