@@ -124,7 +124,7 @@ async def _wanted(client: AsyncClient, options: Options) -> dict[TopicPartition,
 
 
 def parse_offsets(content: bytes) -> dict[TopicPartition, int]:
-    """Return the offsets in a file. A header may change the order of the columns. Raises ValueError."""
+    """Return the offsets in a file. A header may reorder the columns, and add others. Raises ValueError."""
     from quorumlog.client.base.topic_partition import TopicPartition
     from quorumlog.proto.text import text_of
 
@@ -134,12 +134,18 @@ def parse_offsets(content: bytes) -> dict[TopicPartition, int]:
         fields = _fields(line) if len(line) <= _LINE_LENGTH_MAX else [line]
         if not fields or fields == ["sep="]:  # Excel's line that names the delimiter
             continue
-        if sorted(names := [each.lower() for each in fields]) == sorted(_COLUMNS):
+        names = [each.lower() for each in fields]
+        if all(names.count(each) == 1 for each in _COLUMNS):
             columns = names
             continue
         row = dict(zip(columns, fields, strict=False))
-        if len(fields) != len(columns) or not (row["partition"].isdecimal() and row["offset"].isdecimal()):
-            raise ValueError(f"line {number}: expected {','.join(columns)}, got {line[:80]!r}")
+        problem = f"line {number}: expected {','.join(columns)}, got {line[:80]!r}"
+        if not (row.keys() >= set(_COLUMNS) and row["partition"].isdecimal() and row["offset"].isdecimal()):
+            raise ValueError(problem)
+        if len(fields) > len(columns) and fields[len(columns)][:1].isdecimal():  # such as the offset 1,000
+            raise ValueError(
+                f"{problem}; remove thousands separators, or add a header that names all columns"
+            )
         place, offset = TopicPartition(row["topic"], int(row["partition"])), int(row["offset"])
         if offsets.setdefault(place, offset) != offset:
             raise ValueError(f"line {number}: {place.topic}/{place.partition} already has another offset")

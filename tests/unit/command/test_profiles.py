@@ -163,6 +163,18 @@ def test_a_wrong_call_changes_nothing(arguments: tuple[str, ...]) -> None:
     assert load_profiles() == kept
 
 
+def test_white_space_around_a_token_is_ignored(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    save_profiles(Profiles({"prod": PROD}, "prod"))
+    token, file = f"qlt.robot.{'0' * 64}", tmp_path / "token"
+    file.write_text(f"\t{token} \n")
+    assert tls_of(Options(token_file=str(file))).token == token
+    assert Tls("/ca.pem", token=file.read_text()).token == token
+    monkeypatch.setenv("QUORUMLOG_TOKEN", file.read_text())
+    assert tls_of(Options()).token == token
+    with pytest.raises(UnknownOption, match="expected a token"):
+        Tls("/ca.pem", token=" ")
+
+
 def test_the_strongest_source_says_how_the_client_is_identified(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

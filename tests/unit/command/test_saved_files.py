@@ -74,7 +74,37 @@ def test_unreadable_toml_names_the_cause(content, cause):
         toml_of(content)
 
 
-@pytest.mark.parametrize("content", [b"", b"t,0,-1", b"t,0,1.000", b"t,0,1,000", b"t,0,1\nt,0,2"])
+@pytest.mark.parametrize(
+    "content",
+    [
+        b"topic,partition,offset,lag\nt,0,5,12",
+        b"Group;Offset;;Topic;Partition;Note\nbilling;5;x;t;0;",
+        b"t,0,5,checked by Ada",
+        b"t,0,5,,12",
+    ],
+)
+def test_further_columns_of_an_offsets_file_are_ignored(content):
+    assert parse_offsets(content) == {("t", 0): 5}
+
+
+def test_a_number_after_an_offset_needs_a_header():
+    with pytest.raises(ValueError, match=r"line 1: .*add a header"):
+        parse_offsets(b"t,0,1,000")
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        b"",
+        b"t,0",
+        b"t,0,-1",
+        b"t,0,1.000",
+        b"t,0,1\nt,0,2",
+        b"topic,partition,offset\nt,0,1,000",
+        b"topic,partition,offset,lag\nt,0,1,000,7",
+        b"topic,partition,offset,offset\nt,0,1,2",
+    ],
+)
 def test_unclear_offsets_are_refused(content):
     with pytest.raises(ValueError, match=r"line \d|no offsets"):
         parse_offsets(content)
