@@ -98,3 +98,22 @@ def test_a_benchmark_of_real_nodes(cluster: NodeCluster) -> None:
     found = json.loads(done.stdout)
     assert found["produce"]["records"] == found["end_to_end"]["records"] == 2_000
     assert run(cluster, "topic", "ls", "-o", "json").stdout.strip() == "[]", "its topic is gone"
+
+
+@pytest.mark.long
+def test_doctor_names_the_recovery_from_two_lost_volumes(cluster: NodeCluster) -> None:
+    cluster.replica(cluster.wait_for_leader()).create_topic("orders")
+    lost = cluster.followers()
+    cluster.kill_all(*lost)
+    for node_id in lost:
+        cluster[node_id].wipe()
+    cluster.start(*lost)
+
+    def advice() -> str | None:
+        said = " ".join(run(cluster, "doctor").stdout.split())
+        return said if "no leader" in said and "quorum is lost" in said else None
+
+    said = eventually(advice, "the leader has stepped down")
+    assert "quorumlog cluster reset" in said
+    assert "from a backup" in said
+    assert "start the missing nodes" not in said

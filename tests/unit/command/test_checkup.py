@@ -61,6 +61,22 @@ def troubles(seen: Evidence) -> list[Check]:
     return [check for check in examine(seen) if check.outcome != "ok"]
 
 
+def test_without_a_majority_the_advice_names_a_reset_and_backups() -> None:
+    empty = (replace(each, not_voting="it is empty", alarms=("REFUSED",)) for each in NODES[1:])
+    advice = {check.name: check.advice for check in troubles(evidence(NODES[0], *empty, leader_id=""))}
+    assert "quorumlog cluster reset" in advice["quorum"]
+    assert "backup" in advice["quorum"]
+    assert "start" not in advice["leader"], "all nodes are running"
+    assert "cluster add" not in advice["state"], "it needs a leader"
+    assert advice["alarm"].startswith("first restore quorum")
+    assert "reset" not in str(troubles(evidence(*NODES[:2], SILENT)))
+
+
+def test_a_full_table_of_groups_names_the_expiry_of_one_group() -> None:
+    (check,) = troubles(with_n2(alarms=("TABLE_NEARLY_FULL groups",)))
+    assert "group set GROUP --expires-after" in check.advice
+
+
 def test_a_stale_node_is_reported_unless_there_is_no_leader() -> None:
     (check,) = troubles(with_n2(stale="it lags"))
     assert (check.subject, check.outcome) == ("n2", "warning")

@@ -25,6 +25,12 @@ def test_each_alert_has_a_runbook_with_advice_and_no_runbook_is_left_over() -> N
             assert part in text, f"{name}: {part}"
 
 
+def test_a_full_table_is_cleared_group_by_group() -> None:
+    advice = RUNBOOKS.read_text().partition("## QuorumlogTableNearlyFull")[2].partition("\n## ")[0]
+    assert re.search(r"group set \S+ --expires-after", advice)
+    assert "Avoid `groups.expires_after`" in advice
+
+
 @pytest.mark.parametrize("call", sorted(set(re.findall(r"`quorumlog ([^`]+)`", RUNBOOKS.read_text()))))
 def test_a_runbook_names_commands_that_exist(call: str, monkeypatch: pytest.MonkeyPatch) -> None:
     with suppress(NoArgsIsHelpError):  # it names the command alone
