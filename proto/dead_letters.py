@@ -27,6 +27,14 @@ OLD_NAMES: Final = {
 }
 
 
+def not_a_queue(group: str) -> str:
+    """Say why the dead letters of another kind of group can be neither listed nor redriven."""
+    return (
+        f"group {group} is not a queue, so the cluster does not track its dead letters; "
+        "for those of process(), consume its dead_letters topic, and send them again to retry them"
+    )
+
+
 class Origin(NamedTuple):
     """The group that made a dead letter, and the position of its record. That is -1 if it had none."""
 

@@ -10,7 +10,9 @@ import re
 from functools import lru_cache
 from typing import Final
 
-RELEASE: Final = "0.10.0"  # as in pyproject.toml; a frozen application has no package metadata to read it from
+RELEASE: Final = (
+    "0.10.0"  # as in pyproject.toml; a frozen application has no package metadata to read it from
+)
 OLDEST_RELEASE: Final = "0.9.0"
 
 _MAJOR_MINOR: Final = re.compile(r"(\d{1,9})\.(\d{1,9})")

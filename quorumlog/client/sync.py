@@ -2090,7 +2090,7 @@ class Client(Surface):
         """Requeue each of a queue's dead letters exactly once, and return their number.
 
         Each job starts again at its first attempt, for this queue only. Dead letters that arrive during the
-        call are not requeued. Raises UnknownGroup.
+        call are not requeued. Raises UnknownGroup, or InvalidRequest if the group is not a queue.
 
         `key`: only those with this key.
         `position`: only the dead letter at this (topic, partition, offset), or that of the job there.

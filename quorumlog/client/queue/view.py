@@ -10,8 +10,8 @@ from quorumlog.client.base import errors
 from quorumlog.client.base.records import Record
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.queue.reading import JobReader, as_sent
-from quorumlog.proto import service_pb2
-from quorumlog.proto.dead_letters import ATTEMPTS_HEADER, GROUP_HEADER, REASON_HEADER
+from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.dead_letters import ATTEMPTS_HEADER, GROUP_HEADER, REASON_HEADER, not_a_queue
 from quorumlog.proto.delays import PREFIX, READY
 
 QueuePart: TypeAlias = Literal["ready", "delayed", "in_flight", "dead"]
@@ -74,6 +74,8 @@ class QueueView:
         after = [self._connection.session]
         request = pb.DescribeGroupRequest(group=self._group, after=after, with_redriven=True)
         described = await self._connection.call(request)
+        if described.kind != entry_pb2.GROUP_QUEUE:
+            raise errors.InvalidRequest(not_a_queue(self._group))
         if not described.dead_letters:
             return []
         topic = await self._connection.call(pb.DescribeTopicRequest(name=described.dead_letters, after=after))

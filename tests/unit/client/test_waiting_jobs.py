@@ -9,7 +9,7 @@ import quorumlog
 from quorumlog.backup.catalogue import all_backups
 from quorumlog.backup.target import open_target
 from quorumlog.backup.topic_restorer import TopicRestorer
-from quorumlog.client import InvalidRequest, RecordTooLarge, UnknownOption
+from quorumlog.client import InvalidRequest, RecordTooLarge, UnknownGroup, UnknownOption
 from quorumlog.command.main import main
 from quorumlog.copying.copier import Copier, CopyPlan
 from quorumlog.node.service.group.queue import queue_partition, scheduler
@@ -271,6 +271,32 @@ async def test_a_retry_can_wait_for_a_year(log):
         await (await queue.next_job()).nack(delay="365d")
     (waiting,) = await log.peek_group("q", "delayed")
     assert waiting.wait_ms > 364 * 86_400_000
+
+
+@with_log
+async def test_cancelling_the_job_of_a_transaction_says_what_creates_its_queue(log):
+    async with log.transaction() as transaction:
+        transaction.send("mails", b"later", delay="1h")
+    with pytest.raises(UnknownGroup, match=r"queue\.send\(\).*a transaction does not"):
+        await log.cancel_job("q", "mails", 0, 0)
+    await work(log)
+    assert await log.cancel_job("q", "mails", 0, 0)
+
+
+@with_log
+async def test_the_dead_letters_of_a_processor_are_not_reported_as_none(log):
+    async def fail(record, results):
+        raise ValueError("no address")
+
+    await log.append("mails", b"a")
+    await log.process("mails", group="p", handler=fail, attempts=1, dead_letters="dead", idle_ms=100)
+    advice = r"not a queue.*process\(\).*dead_letters topic"
+    with pytest.raises(InvalidRequest, match=advice):
+        await log.peek_group("p", "dead")
+    with pytest.raises(InvalidRequest, match=advice):
+        await log.redrive_group("p")
+    with pytest.raises(InvalidRequest, match=advice):
+        await log._redrive_by_copies("p")
 
 
 @with_log

@@ -70,7 +70,10 @@ class JobControl:
         require(self._machine, Feature.JOB_TIMERS, what)
         group = self._machine.groups.named(name)
         if group is None:
-            problem = f"group {name[:249]} does not exist; its first worker or delayed job creates a queue"
+            problem = (
+                f"group {name[:249]} does not exist; a queue's first worker or a delayed queue.send() "
+                "creates it, but a transaction does not"
+            )
             raise Refusal(Reason.UNKNOWN_GROUP, problem)
         return group
 
@@ -155,6 +158,8 @@ class JobControl:
     async def _redrive(self, request: service_pb2.RedriveRequest, call: Call, left_s: float) -> bytes:
         await Leadership(self._raft_group.consensus).confirm(left_s / 2)
         group, response = self._group(request.group, "this redrive"), pb.RedriveResponse(rest=request.rest)
+        if group.kind != entry_pb2.GROUP_QUEUE:
+            raise Refusal(Reason.BAD_REQUEST, dead_letters.not_a_queue(group.name))
         if (letters := self._machine.topics.with_id(group.settings.dead_letters)) is not None:
             call.caller.require(letters.name)
             progress = await self._progress(group, letters, call)
