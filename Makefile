@@ -107,7 +107,7 @@ compare: setup
 CHECK_docs = $(BIN)/python -m sphinx --fail-on-warning --keep-going --fresh-env --quiet --builder html docs docs/_build/html
 CHECK_format = $(BIN)/ruff format --check .
 CHECK_lint = $(BIN)/ruff check .; code=$$?; $(BIN)/python -m tools.lint && exit $$code
-CHECK_types = $(BIN)/mypy --strict -p quorumlog -p bench -p tools.ci -p tools.generate -m tools.lint -m tools.measure_coverage; code=$$?; $(BIN)/mypy --strict examples/*.py && exit $$code
+CHECK_types = $(BIN)/mypy --strict -p quorumlog -p bench -p tools.ci -p tools.generate -m tools.lint -m tools.measure_coverage; code=$$?; $(BIN)/mypy --strict examples/*.py deploy/kubernetes/chart/pre_stop.py && exit $$code
 CHECK_imports = $(BIN)/lint-imports --no-cache
 CHECK_generated = $(BIN)/python -m tools.generate --check
 

@@ -14,6 +14,15 @@ from tests.support.waiting import UNIT_S, eventually
 _SCRIPT: Final = Path(__file__).with_suffix(".sh")
 _PAUSE: Final = b'FROM quorumlog-base:bookworm\nCMD ["sleep", "infinity"]\n'
 _VOLUMES: Final = 8
+# No driver expands these volumes, but the API server lets their claims grow.
+_CLASS: Final = """
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata: {name: local, annotations: {storageclass.kubernetes.io/is-default-class: "true"}}
+provisioner: kubernetes.io/no-provisioner
+allowVolumeExpansion: true
+---
+"""
 _VOLUME: Final = """
 apiVersion: v1
 kind: PersistentVolume
@@ -21,6 +30,7 @@ metadata: {{name: v{number}}}
 spec:
   capacity: {{storage: 20Gi}}
   accessModes: [ReadWriteOnce]
+  storageClassName: local
   local: {{path: {path}}}
   nodeAffinity:
     required: {{nodeSelectorTerms: [{{matchExpressions: [{{key: kubernetes.io/os, operator: Exists}}]}}]}}
@@ -51,7 +61,9 @@ class Kubernetes:
         paths = [directory / "volumes" / str(number) for number in range(_VOLUMES)]
         for path in paths:
             path.mkdir(parents=True)
-        volumes.write_text("".join(_VOLUME.format(number=n, path=path) for n, path in enumerate(paths)))
+        volumes.write_text(
+            _CLASS + "".join(_VOLUME.format(number=n, path=path) for n, path in enumerate(paths))
+        )
         self.run(f"kubectl apply -f {volumes}")
         return self
 
@@ -75,10 +87,15 @@ class Kubernetes:
         assert code == 0, f"{script}\nended with {code}\n{output}"
         return output
 
+    def succeeds(self, script: str) -> bool:
+        """Run a script like `run`, and return whether it has succeeded."""
+        return self._try(script)[0] == 0
+
     def logs(self) -> str:
         """What it says of the pods, and the end of each program's log: what a failing test shows."""
         _, pods = self._try(
-            "kubectl get pods -o wide; kubectl get events | tail -20; kubectl logs quorumlog-0"
+            "kubectl get pods -o wide; kubectl get events | tail -20; "
+            "kubectl logs -l app.kubernetes.io/name --prefix"
         )
         files = sorted(self._directory.glob("*.log"))
         return pods + "\n".join(f"--- {each.name} ---\n{each.read_text()[-1500:]}" for each in files)

@@ -74,7 +74,6 @@ class Pods:
         self._observer = Observer(self.servers)
         self._running: dict[str, Container] = {}
         self.farewells: dict[str, str] = {}  # what the command before its last stop printed, by pod
-        self._replicas = 0
         self._doomed: set[str] = set()  # pods whose volumes go with them
         self._network: Network
         self._free_addresses: Any
@@ -113,7 +112,6 @@ class Pods:
 
     def scale(self, replicas: int) -> None:
         """Start or delete the last pods; volumes stay."""
-        self._replicas = replicas
         wanted = [f"{self.name}-{number}" for number in range(replicas)]
         _at_once(self.end, [pod for pod in self.names if pod not in wanted])
         self.start(*(pod for pod in wanted if pod not in self._running))
@@ -139,9 +137,13 @@ class Pods:
             self.lose_volume(pod)
         return code
 
+    def crash(self, pod: str) -> None:
+        """A pod's host is gone, but its volume remains."""
+        self._running.pop(pod).remove(force=True)
+
     def lose(self, pod: str) -> None:
         """A pod's host is gone, and its volume with it."""
-        self._running.pop(pod).remove(force=True)
+        self.crash(pod)
         self.lose_volume(pod)
 
     def lose_volume(self, pod: str) -> None:
@@ -230,15 +232,12 @@ class Pods:
                 return self.run(pod, *command)
             case ["apply", "-k", "deploy/kubernetes/insecure"]:
                 self.scale(self._set["spec"]["replicas"])
-            case ["get", each, "-o", "jsonpath={.spec.replicas}"] if each == target:
-                return str(self._replicas)
-            case ["wait", each, "--for", condition, "--timeout", _] if each == target:
-                assert condition == f"jsonpath={{.status.availableReplicas}}={self._replicas}"
-                if len(self.names) < self._replicas:
-                    raise CommandFailed(f"timed out waiting for the condition on {target}")
+            case ["rollout", "restart", each] if each == target:
+                for pod in reversed(self.names):
+                    self.replace(pod)
+                    self.wait_until_ready(pod)
+            case ["rollout", "status", each, "--timeout", _] if each == target:
                 self.wait_until_ready()
-            case ["wait", pod, "--for", "condition=Ready", "--timeout", _]:
-                self.wait_until_ready(pod.removeprefix("pod/"))
             case ["scale", each, "--replicas", count] if each == target:
                 self.scale(int(count))
             case ["delete", "pvc", claim, "--wait=false", "--ignore-not-found"]:  # with its pod
@@ -270,10 +269,10 @@ class Pods:
         return "\n".join(f"--- {pod} ---\n{self.log(pod)[-6000:]}" for pod in self.names)
 
 
-def page_section(heading: str) -> Block:
-    """Return the first commands below a heading of the page."""
+def page_section(heading: str, number: int = 0, language: str = "sh") -> Block:
+    """Return the first commands below a heading of the page, or a later block."""
     begin = PAGE.read_text().splitlines().index(f"## {heading}") + 1
-    return next(block for block in blocks(PAGE) if block.line > begin and block.language == "sh")
+    return [block for block in blocks(PAGE) if block.line > begin and block.language == language][number]
 
 
 def environment_of(container: Mapping[str, Any], pod: str) -> dict[str, str]:

@@ -1,6 +1,6 @@
 """Makes the kustomize bases of deploy/kubernetes from its Helm chart, and the schema of the chart's values.
 
-    chart/                  the source: edit its templates and values.yaml
+    chart/                  the source: edit its templates, values.yaml and pre_stop.py
     chart/values.schema.json    made from values.yaml: Helm refuses other names
     tls/       tls/monitoring/         what Helm makes of the chart with tls.enabled
     insecure/  insecure/monitoring/    the same with insecurePlaintext
@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import json
 import re
+import textwrap
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -118,9 +119,10 @@ def _written(action: str, values: Mapping[str, Any], around: list[object]) -> st
     for pipe in pipes:
         if pipe == "quote":
             text = json.dumps(text)
+        elif pipe == "trim":
+            text = text.strip()
         elif pipe.startswith("nindent "):
-            indent = " " * int(pipe.split()[1])
-            text = "\n" + "\n".join(indent + line for line in text.splitlines())
+            text = "\n" + textwrap.indent(text, " " * int(pipe.split()[1]))
         else:
             raise ValueError(f"{action}: {pipe} is not known here")
     return text
@@ -131,6 +133,8 @@ def _value(path: str, values: Mapping[str, Any]) -> object:
         return not _value(path.removeprefix("not "), values)
     if path == 'include "quorumlog.loginPort" .' and not values["settings"]:
         return ""
+    if path.startswith(".Files.Get "):
+        return (CHART / json.loads(path.removeprefix(".Files.Get "))).read_text()
     value: Any = {"Values": values, "Release": RELEASE}
     # Parentheses allow for a table that `helm upgrade --reuse-values` lacks. Here all tables exist.
     path = re.sub(r"[()]", "", path)

@@ -25,6 +25,8 @@ spec:
   privateKey:
     algorithm: ECDSA
     size: 256
+    # By default, a renewal replaces the key, and old and new certificates would not trust each other.
+    rotationPolicy: Never
   issuerRef:
     name: quorumlog-root
     kind: Issuer

@@ -21,7 +21,7 @@ KUBERNETES = TOP / "deploy" / "kubernetes"
 # No pod runs: what would ask one says yes.
 _KUBECTL = """#!/bin/sh
 case "$1 $2" in
-    exec*|wait*) exit 0 ;;
+    exec*|"rollout status") exit 0 ;;
 esac
 exec {kubectl} "$@"
 """
@@ -60,7 +60,7 @@ def test_kubernetes_takes_the_manifests_and_the_commands_of_the_page(
         run("Start")
         eventually(lambda: plane.objects("pods").keys() == names(0, 1, 2), "three pods", 60)
         run("Restart and update")
-        eventually(lambda: plane.objects("pods").keys() == names(0, 1, 2), "three new pods", 60)
+        eventually(lambda: "restartedAt" in str(plane.objects("pods").get("quorumlog-2")), "a new pod", 60)
         run("From three nodes to five")
         eventually(lambda: plane.objects("pods").keys() == names(0, 1, 2, 3, 4), "five pods", 60)
         run("From five to three")

@@ -213,7 +213,7 @@ def test_the_chart_makes_the_user_choose_tls_or_plaintext(helm: str) -> None:
 
 @pytest.mark.quick
 @pytest.mark.parametrize("variant", ["insecure", "tls"])
-def test_only_labelled_pods_are_admitted_and_no_change_restarts_a_pod(variant: str) -> None:
+def test_only_labelled_pods_are_admitted_and_only_one_base_is_plaintext(variant: str) -> None:
     documents = written(KUBERNETES / variant)
     specs = {each["kind"]: each["spec"] for each in documents}
     ports_by_label: dict[str, list[str] | None] = {}
@@ -227,8 +227,24 @@ def test_only_labelled_pods_are_admitted_and_no_change_restarts_a_pod(variant: s
         "quorumlog-monitoring": ["http"],
         "app.kubernetes.io/name": None,
     }
-    assert specs["StatefulSet"]["updateStrategy"] == {"type": "OnDelete"}
     assert ("INSECURE_PLAINTEXT" in yaml.safe_dump_all(documents)) == (variant == "insecure")
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("variant", ["insecure", "tls"])
+def test_a_change_starts_a_rollout_that_the_hook_can_hold_up(variant: str) -> None:
+    (spec,) = (each["spec"] for each in written(KUBERNETES / variant) if each["kind"] == "StatefulSet")
+    pod = spec["template"]["spec"]
+    assert spec["updateStrategy"]["type"] == "RollingUpdate"
+    assert pod["terminationGracePeriodSeconds"] == 7 * 86_400
+    command = pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"]
+    assert command[-1] == (CHART / "pre_stop.py").read_text()
+
+
+@pytest.mark.quick
+def test_a_renewal_of_the_authority_keeps_its_key() -> None:
+    (spec,) = (each["spec"] for each in written(KUBERNETES / "tls") if each["spec"].get("isCA"))
+    assert spec["privateKey"]["rotationPolicy"] == "Never"
 
 
 @pytest.mark.parametrize("values", [{}, {"prometheusRule": None}], ids=["default", "of an earlier release"])

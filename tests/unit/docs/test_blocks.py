@@ -26,7 +26,7 @@ NOT_RUN: Mapping[str, int] = {
     "docs/operate/backup.md": 3,
     "docs/operate/compose.md": 15,  # tests/cluster/compose runs them on Docker
     "docs/operate/hosts.md": 7,  # tests/system/systemd/test_hosts.py runs all of them
-    "docs/operate/kubernetes.md": 7,  # tests/system/kubernetes/test_pods.py runs most of them
+    "docs/operate/kubernetes.md": 9,  # tests/system/kubernetes/test_pods.py runs most of them
     "docs/use/languages.md": 6,  # tests/system/languages/test_languages.py runs all of them
     "docs/operate/tiered-storage.md": 2,
     "docs/reference/operations.md": 4,

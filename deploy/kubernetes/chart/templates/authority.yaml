@@ -26,6 +26,8 @@ spec:
   privateKey:
     algorithm: ECDSA
     size: 256
+    # By default, a renewal replaces the key, and old and new certificates would not trust each other.
+    rotationPolicy: Never
   issuerRef:
     name: {{ .Release.Name }}-root
     kind: Issuer

@@ -15,10 +15,11 @@ spec:
   replicas: {{ .Values.replicas }}
   # A new cluster is ready when all its nodes run: none waits for the one before it.
   podManagementPolicy: Parallel
-  # With that policy, RollingUpdate would stop a second pod while one is down. A change therefore restarts no pod:
-  # run the block under "Restart and update" in docs/operate/kubernetes.md.
   updateStrategy:
-    type: OnDelete
+    type: RollingUpdate
+    rollingUpdate:
+      # Without it, a pod that is deleted during a rollout can come back with the old specification.
+      partition: 0
   selector:
     matchLabels:
       app.kubernetes.io/name: quorumlog
@@ -35,7 +36,10 @@ spec:
       automountServiceAccountToken: false
       # Otherwise variables such as QUORUMLOG_PORT appear, which look like settings.
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 60
+      # A week: preStop keeps the node running while another member is down. Otherwise a stop takes seconds.
+      terminationGracePeriodSeconds: 604800
+      # Lets preStop kill a node that ignores SIGTERM, which it could not do to process 1.
+      shareProcessNamespace: true
       securityContext:
         runAsNonRoot: true
         runAsUser: 9650
@@ -209,11 +213,11 @@ spec:
           lifecycle:
             preStop:
               exec:
-                # Transfer leadership first, then give the services time to drop this pod.
                 command:
-                  - sh
-                  - -c
-                  - quorumlog health --service leader && quorumlog cluster transfer; sleep 5
+                  - python3
+                  - -ISc
+                  - |
+                    {{- .Files.Get "pre_stop.py" | trim | nindent 20 }}
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
