@@ -151,6 +151,10 @@ class Reason(StrEnum):
     NO_RECORD = "NO_RECORD", Status.NOT_FOUND
     """The offset has no record. Treat the record as deleted. Only an exact read gets this."""
 
+    DELETES_MISSED = "DELETES_MISSED", Status.FAILED_PRECONDITION
+    """Compaction removed tombstones that the read had not reached. Discard what you have read and start over,
+    or set `allow_missed_deletes`. Metadata: topic, partition."""
+
     FENCED_PRODUCER = "FENCED_PRODUCER", Status.FAILED_PRECONDITION
     """Stop: another process has taken over this producer id. Metadata: epoch."""
 

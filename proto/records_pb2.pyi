@@ -83,7 +83,7 @@ class RecordPosition(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class ConsumeRecordsRequest(_message.Message):
-    __slots__ = ("topic", "partition", "offset", "from_start", "from_end", "from_time_ms", "max_records", "max_wait_ms", "after", "allow_stale", "topic_id", "exact", "single_partition", "with_append_times", "linearizable", "require_current", "all_partitions", "cursor", "until_end", "key", "reverse")
+    __slots__ = ("topic", "partition", "offset", "from_start", "from_end", "from_time_ms", "max_records", "max_wait_ms", "after", "allow_stale", "topic_id", "exact", "single_partition", "with_append_times", "linearizable", "require_current", "all_partitions", "cursor", "until_end", "key", "reverse", "allow_missed_deletes")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -105,6 +105,7 @@ class ConsumeRecordsRequest(_message.Message):
     UNTIL_END_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     REVERSE_FIELD_NUMBER: _ClassVar[int]
+    ALLOW_MISSED_DELETES_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     offset: int
@@ -126,10 +127,11 @@ class ConsumeRecordsRequest(_message.Message):
     until_end: bool
     key: bytes
     reverse: bool
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., from_start: bool = ..., from_end: bool = ..., from_time_ms: _Optional[int] = ..., max_records: _Optional[int] = ..., max_wait_ms: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., allow_stale: bool = ..., topic_id: _Optional[int] = ..., exact: bool = ..., single_partition: bool = ..., with_append_times: bool = ..., linearizable: bool = ..., require_current: bool = ..., all_partitions: bool = ..., cursor: _Optional[str] = ..., until_end: bool = ..., key: _Optional[bytes] = ..., reverse: bool = ...) -> None: ...
+    allow_missed_deletes: bool
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., from_start: bool = ..., from_end: bool = ..., from_time_ms: _Optional[int] = ..., max_records: _Optional[int] = ..., max_wait_ms: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., allow_stale: bool = ..., topic_id: _Optional[int] = ..., exact: bool = ..., single_partition: bool = ..., with_append_times: bool = ..., linearizable: bool = ..., require_current: bool = ..., all_partitions: bool = ..., cursor: _Optional[str] = ..., until_end: bool = ..., key: _Optional[bytes] = ..., reverse: bool = ..., allow_missed_deletes: bool = ...) -> None: ...
 
 class ConsumeRecordsResponse(_message.Message):
-    __slots__ = ("records", "next_offset", "start_offset", "end_offset", "token", "topic_id", "partition_count", "has_append_times", "cursor", "caught_up", "key", "in_log_order")
+    __slots__ = ("records", "next_offset", "start_offset", "end_offset", "token", "topic_id", "partition_count", "has_append_times", "cursor", "caught_up", "key", "in_log_order", "deletes_since")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     START_OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -142,6 +144,7 @@ class ConsumeRecordsResponse(_message.Message):
     CAUGHT_UP_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     IN_LOG_ORDER_FIELD_NUMBER: _ClassVar[int]
+    DELETES_SINCE_FIELD_NUMBER: _ClassVar[int]
     records: _containers.RepeatedCompositeFieldContainer[Record]
     next_offset: int
     start_offset: int
@@ -154,4 +157,5 @@ class ConsumeRecordsResponse(_message.Message):
     caught_up: bool
     key: bytes
     in_log_order: bool
-    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., token: _Optional[bytes] = ..., topic_id: _Optional[int] = ..., partition_count: _Optional[int] = ..., has_append_times: bool = ..., cursor: _Optional[str] = ..., caught_up: bool = ..., key: _Optional[bytes] = ..., in_log_order: bool = ...) -> None: ...
+    deletes_since: bytes
+    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., token: _Optional[bytes] = ..., topic_id: _Optional[int] = ..., partition_count: _Optional[int] = ..., has_append_times: bool = ..., cursor: _Optional[str] = ..., caught_up: bool = ..., key: _Optional[bytes] = ..., in_log_order: bool = ..., deletes_since: _Optional[bytes] = ...) -> None: ...

@@ -460,6 +460,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         self._thread = thread
         self._consumer = consumer
         self._handover = consumer._core.handover
+        self._evidence = self._handover.evidence
         weakref.finalize(self, _let_go, thread, consumer).atexit = False
         forking.renew_in_children(self)
 
@@ -484,15 +485,17 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
 
     def __iter__(self) -> Iterator[Record[K, V]]:
         forking.notice_fork()
-        _begin_loop(self)
+        if self._consumer._options.group is None:
+            return self
         # islice() calls iter() on its argument, which must not begin another loop.
-        return self if self._consumer._options.group is None else iter(self.__next__, None)
+        return iter(self._evidence.begin_loop(self.__next__), None)
 
     def __next__(self) -> Record[K, V]:
         while True:
             try:
-                for record in self._handover.unread:
-                    return record
+                if not self._evidence.needs_check:
+                    for record in self._handover.unread:
+                        return record
             except IndexError:  # none is queued
                 pass
             try:
@@ -502,6 +505,10 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
                 raise
             if not has_more:
                 raise StopIteration
+
+    def _batches(self, merged: bool) -> Iterator[RecordBatch]:
+        while (batch := self.getbatch(merged=merged)) is not None:
+            yield batch
 
     def start(self) -> None:
         """Resolve the start offsets and begin fetching. The first read calls this if you do not."""
@@ -518,7 +525,8 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         """Close the consumer. In a group, first commit the records that are known to be processed.
 
         The last record or batch that you received is redelivered, unless you have called commit(). The same
-        applies at the end of a `with` block.
+        applies at the end of a `with` block, which raises UncommittedRecords if you have looped over that
+        whole batch.
         """
         self._thread.end(self._consumer.close(), _must_run(self._consumer))
 
@@ -526,10 +534,6 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         """Wait for the next record and return it. Raises ClientClosed once the consumer has reached `end`."""
         if not forking.same_process[0]:
             forking.notice_fork()
-        if (
-            self._handover.traversal is not None
-        ):  # the loop decides whether a part of that batch is redelivered
-            self._thread.call(self._consumer._hand_over, _AT_ONCE)
         for record in iter(self.__next__, None):
             return record
         raise ClientClosed("the consumer has reached its end offsets")
@@ -540,7 +544,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         The default timeout is 500 ms. With 0, the call returns only records that are already fetched.
         """
         count = count_of(max_records)
-        is_ready = self._handover.records and self._handover.traversal is None
+        is_ready = self._handover.records and not self._evidence.needs_check
         if not is_ready or self._consumer._closed or self._thread.is_inherited:
             ahead = count * max(1, _AT_ONCE // count) if self._consumer._may_read_ahead else count
             wait_ms = WAIT_MS if timeout_ms is None else timeout_ms
@@ -564,9 +568,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         `merged`: keep small batches together if the node has merged them. This is the fastest way to read.
         The records of a batch can then differ in their `append_times_ms`.
         """
-        _begin_loop(self)
-        while (batch := self.getbatch(merged=merged)) is not None:
-            yield batch
+        return self._evidence.begin_loop(self._batches(merged))
 
     def assignment(self) -> list[TopicPartition]:
         """Return the assigned (topic, partition) pairs."""
@@ -640,6 +642,14 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         """
         self._thread.run(self._consumer.commit(offsets), _write(self._consumer))
 
+    def redeliver(self) -> None:
+        """Have the last record or batch that you received delivered again, because it is not processed.
+
+        If you have left a loop over the batch, it is redelivered from the record at which you left. Records
+        that you have committed are not redelivered.
+        """
+        self._thread.run(self._consumer.redeliver(), _read(self._consumer))
+
     def committed(self, *partitions: tuple[str, int]) -> dict[TopicPartition, int | None]:
         """Return the group's committed offset for each partition, assigned or not; None if it has none."""
         return self._thread.run(self._consumer.committed(*partitions), _read(self._consumer))
@@ -662,13 +672,6 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         return self._thread.run(self._consumer.offsets_for_times(times), _read(self._consumer))
 
 
-def _begin_loop(consumer: Consumer[Any, Any]) -> None:
-    handover, twin = consumer._handover, consumer._consumer
-    if (handover.is_looping or handover.traversal) and handover.is_watched and not twin._closed:
-        consumer._thread.call(twin._begin_loop_in_thread)
-    handover.is_looping = True
-
-
 class KeyConsumer(Surface, Generic[K, V], written_out=("getone", "getmany")):
     """Reads the records of one key in the order of the log. Create it with Client.consumer(key=...).
 
@@ -677,8 +680,8 @@ class KeyConsumer(Surface, Generic[K, V], written_out=("getone", "getmany")):
                 ...
 
     A node sends it only this key's records. It continues on another replica if that node fails. Reads raise
-    UnknownTopic, OffsetOutOfRange if offsets that it had not passed were trimmed, DataDamaged, or
-    ConnectionFailed if no node responds. After DeserializationFailed, the next read skips the record.
+    UnknownTopic, OffsetOutOfRange if offsets that it had not passed were trimmed, DeletesMissed, DataDamaged,
+    or ConnectionFailed if no node responds. After DeserializationFailed, the next read skips the record.
     """
 
     def __init__(self, thread: LoopThread, consumer: AsyncKeyConsumer[K, V]) -> None:
@@ -905,8 +908,9 @@ class Processor(Surface, Generic[K, V]):
     Requesting the next batch commits the previous batch's results and offsets in one transaction. If that
     fails, or the partitions have been reassigned, nothing is written and the records are redelivered.
 
-    If you leave this loop, or a loop over the batch, before its end, the batch's results are discarded and
-    its records are redelivered. To keep them, call commit() first.
+    If you leave this loop, or a loop over the batch, before its end, call commit() to keep the batch's
+    results, or drop() to have its records redelivered. Otherwise the next read raises UncommittedRecords, and
+    the one after it redelivers them.
     """
 
     def __init__(self, thread: LoopThread, processor: AsyncProcessor[K, V]) -> None:
@@ -931,9 +935,8 @@ class Processor(Surface, Generic[K, V]):
     ) -> None:
         self._thread.end(self._processor.__aexit__(kind, error, trace), _must_run(self._processor._consumer))
 
-    def __iter__(self) -> Processor[K, V]:
-        aiter(self._processor)
-        return self
+    def __iter__(self) -> Iterator[ProcessorBatch[K, V]]:
+        return iter(self._processor._evidence.begin_loop(self.next_batch), None)
 
     def __next__(self) -> ProcessorBatch[K, V]:
         batch = self.next_batch()
@@ -1597,14 +1600,20 @@ class Client(Surface):
         consistency: Consistency = "session",
         after: After = None,
         topic_id: int | None = None,
+        strict: bool = True,
     ) -> RecordPage:
         """Return up to `count` records from an offset on, and the offset at which to continue.
 
         Offsets without a record are skipped. The page has fewer records at the partition's end, where it does
         not wait for more; once it holds about 16 MiB; and before an offset that would raise an error.
+        It reaches the end only after a check with the leader, or with consistency="committed".
+
+        `strict`: raise DeletesMissed if compaction has removed tombstones after `offset`, unless this client
+        has paged there from the partition's start. Pass False if you keep no state by key.
         The other arguments and errors are those of read(), except NoRecord.
         """
         read = OffsetRead(topic, offset, count, partition, from_node, consistency, after, topic_id)
+        read.beginnings = self._client._reader.beginnings if strict else None
         self._finish_read(read)
         return read.page()
 
@@ -1613,22 +1622,26 @@ class Client(Surface):
         topic: str,
         key: bytes,
         *,
-        count: int = 1_000,
+        count: int | None = None,
         reverse: bool = False,
         cursor: str | None = None,
         from_node: str | None = None,
         consistency: Consistency = "session",
         after: After = None,
+        strict: bool = True,
     ) -> KeyPage:
-        """Return up to `count` records of a key, including tombstones, in the order of the log.
+        """Return all records of a key, or a page of them, including tombstones, in the order of the log.
 
-        The page has fewer records if the key has no more, once it holds about 16 MiB, and before an error,
-        which the next call raises. A node's first read by key waits until it has indexed the topic.
+        A node's first read by key waits until it has indexed the topic.
 
         `key`: at most 512 bytes.
+        `count`: return a page of at most this many. It has fewer if the key has no more, once it holds about
+        16 MiB, and before an error, which the next call raises. Without `count`, the result is complete, or
+        the call raises ResultTooLarge at 64 MiB.
         `reverse`: begin with the newest record.
         `cursor`: continue after an earlier page or consumer of this key and direction, on any replica.
-        `from_node`, `consistency`, `after`: as for read().
+        `from_node`, `consistency`, `after`: as for read(). If no node is current, only "committed" succeeds.
+        `strict`: raise DeletesMissed if compaction has removed tombstones after the cursor.
         Raises OffsetOutOfRange if records after the cursor were trimmed, TopicReplaced if the cursor's topic
         was recreated, and Unsupported if only nodes of 0.8.0 respond.
         """
@@ -1642,6 +1655,7 @@ class Client(Surface):
                 from_node=from_node,
                 consistency=consistency,
                 after=after,
+                strict=strict,
             ),
             _reads(self._client),
         )
@@ -1736,6 +1750,7 @@ class Client(Surface):
         from_node: str | None = None,
         consistency: Consistency = "session",
         after: After = None,
+        strict: bool = True,
         key_deserializer: Callable[[bytes], K] | None = None,
         value_deserializer: Callable[[bytes], V] | None = None,
     ) -> KeyConsumer[K, V]: ...
@@ -1901,6 +1916,7 @@ class Client(Surface):
         on_error: OnError = "raise",
         headers: bool = False,
         tombstones: bool = False,
+        strict: bool = True,
     ) -> Scan:
         """Fix a range of a topic, to be read as Arrow record batches. Requires `quorumlog[arrow]`.
 
@@ -1922,6 +1938,7 @@ class Client(Surface):
         keeps the fields that fit, too, and infers text for a field of mixed types.
         `headers`: add the column headers, with a list of each record's header keys and values.
         `tombstones`: add the column tombstone, which is true for a record without a value.
+        `strict`: a read raises DeletesMissed if compaction has removed tombstones after a `start` offset.
         """
         return Scan(
             self._thread,
@@ -1939,6 +1956,7 @@ class Client(Surface):
                     on_error=on_error,
                     headers=headers,
                     tombstones=tombstones,
+                    strict=strict,
                 ),
                 _reads(self._client),
             ),
@@ -2104,6 +2122,7 @@ class Client(Surface):
         topic: str,
         *,
         store: str | os.PathLike[str] | None = None,
+        consistency: Consistency = "session",
         key_serializer: Callable[[K], bytes] | None = None,
         value_serializer: Callable[[V], bytes] | None = None,
         key_deserializer: Callable[[bytes], K] | None = None,
@@ -2112,12 +2131,14 @@ class Client(Surface):
         """Create a table: a local, continuously updated copy of each key's newest value in a topic.
 
         `store`: a file that persists the table across restarts. None keeps the table in memory.
+        `consistency`: of the load. If no node is current, it raises NotCaughtUp, unless this is "committed".
         """
         return Table(
             self._thread,
             self._client.table(
                 topic,
                 store=store,
+                consistency=consistency,
                 key_serializer=key_serializer,
                 value_serializer=value_serializer,
                 key_deserializer=key_deserializer,

@@ -93,6 +93,11 @@ _OTHER_FORMATS: Final = frozenset(
 )
 @click.option("--headers/--no-headers", default=True, help="a column with the records' headers (default: on)")
 @click.option("--tombstones", is_flag=True, help="add a column that marks tombstones")
+@click.option(
+    "--skip-missing",
+    is_flag=True,
+    help="continue if compaction has removed tombstones after the start offset",
+)
 @click.option("--force", is_flag=True, help="replace FILE if it exists")
 async def export(options: Options) -> int:
     from quorumlog.client.arrow.omissions import Omissions
@@ -145,6 +150,7 @@ def _scan_arguments(options: Options) -> dict[str, Any]:
     offsets = parse_offset(options.offset)
     arguments = {
         "start": offsets.start,
+        "strict": not options.skip_missing,
         "end": "latest" if offsets.end is None else offsets.end,
         "partitions": options.partition or None,
         "since": parse_time(options.since, "--since"),

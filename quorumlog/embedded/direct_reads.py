@@ -17,13 +17,16 @@ from quorumlog.node.reading.encoder import Encoder
 from quorumlog.node.reading.selection import Selection
 from quorumlog.node.service.records.immediate import select_immediately
 from quorumlog.proto.batch import decode_checked_batch
+from quorumlog.proto.token import raft_index_in
 
 
 class _Selected(NamedTuple):
     """All that a read takes from the node's state. Loading and decoding need nothing more."""
 
     selection: Selection
+    start_offset: int
     end_offset: int
+    deletes_since: int  # a Raft index, or 0; see FetchResponse
     encoder: Encoder
 
 
@@ -52,14 +55,16 @@ class DirectReads:
             try:
                 if (loaded := load(read)) is None:
                     return
-                (selection, end_offset, _), batches = loaded
+                (selection, start_offset, end_offset, deletes_since, _), batches = loaded
+                topic_id = selection.place.topic.topic_id
+                read.check_deletes(topic_id, start_offset, selection.applied_index, deletes_since)
                 records = _records_of(batches, read)
             except Exception:  # noqa: BLE001 - the request meets it again, and reports it
                 return
             if not records or (read.is_exact and records[0].offset != read.offset):
                 return
             next_offset = records[-1].offset + 1 if len(records) == read.left else selection.next_offset
-            read.add(records, selection.body_bytes, selection.place.topic.topic_id, next_offset, end_offset)
+            read.add(records, selection.body_bytes, topic_id, next_offset, end_offset)
             self._connection.meter.fetched_records(read.topic, len(records))
 
     def _load_cached(self, read: OffsetRead) -> tuple[_Selected, Batches] | None:
@@ -85,7 +90,10 @@ class DirectReads:
         )
         if selection is None:
             return None
-        return _Selected(selection, selection.place.partition.stable_offset, raft_group.encoder)
+        encoder, partition = raft_group.encoder, selection.place.partition
+        since = b"" if read.is_exact else encoder.deletes_since(selection.place, read.offset)
+        since_index = raft_index_in(since) if since else 0
+        return _Selected(selection, partition.start_offset, partition.stable_offset, since_index, encoder)
 
 
 def _records_of(batches: Batches, read: OffsetRead) -> list[Record]:

@@ -120,9 +120,9 @@ class AsyncEmbeddedLog(AsyncClient):
             raise DirectoryRefused(f"{BACKUP}{self._backup}: {error}") from error
         self._identity = None, cluster
 
-    async def _end(self, error: BaseException | None) -> None:
+    async def _end(self, error: BaseException | None, *, is_block: bool = True) -> None:
         try:
-            await super()._end(error)
+            await super()._end(error, is_block=is_block)
         finally:
             async with self._connecting:  # a cancelled open must release the directory first
                 await self._stop()

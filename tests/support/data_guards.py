@@ -16,6 +16,7 @@ DATA_GUARDS = {
     "unit/embedded": "cleaning* closing failure redact* rewind",
     "unit/node": (
         "cleaner compaction copies cursors directory encryption group_expiry last_records m*_batches "
+        "missed_deletes "
         "outcomes planner retention verify*"
     ),
     "unit/client": (

@@ -90,7 +90,13 @@ class EventStreams:
         await call.exchange.write(first)
         heartbeat_s = min(max(request.max_wait_ms / 1000 or _HEARTBEAT_S, _HEARTBEAT_S_MIN), _HEARTBEAT_S)
         # Streams with the same rules get the same events from the same position.
-        rules = call.encoding, heartbeat_s, request.max_records, read.consistency.require_current
+        rules = (
+            call.encoding,
+            heartbeat_s,
+            request.max_records,
+            read.consistency.require_current,
+            read.is_strict,
+        )
         may_share = call.exchange.is_chunked and not (request.until_end or read.holds_jobs)
         audience, is_small = Audience(), True
         try:
@@ -98,7 +104,8 @@ class EventStreams:
                 place = None
                 is_ready = call.exchange.is_drained and not (read.unbegun or read.quota.is_exceeded)
                 if may_share and is_small and is_ready:
-                    place = rules, read.topic.topic_id, read.partition, read.key, *read.offsets.values()
+                    scope = read.topic.topic_id, read.partition, read.key, read.began_for_cursor
+                    place = rules, scope, *read.offsets.values()
                 else:
                     audience.release()
                 if (other := self._waiting.get(place)) is not None:
@@ -141,7 +148,7 @@ class EventStreams:
         check_streamable(request)
         await self._reads.scheduler.wait(TopicRead)
         self._check_serving()
-        read = await start_read(self._reads, request, call)
+        read = await start_read(self._reads, request, call, is_stream=True)
         if read.is_reverse:  # a cursor can imply it
             raise invalid("reverse", f"an event stream only goes forwards; read without Accept: {MEDIA_TYPE}")
         read.check_listener = self._check_serving
@@ -160,7 +167,8 @@ class EventStreams:
         """Return the events for the read's next records."""
         unsent = sum(read.end_of(number) - read.offsets[number] for number in read.unread())
         sent, unbegun = dict(read.offsets), frozenset(read.unbegun)
-        id_bytes = len(_event(b"position", self._id(read)))
+        first = self._id(read)
+        id_bytes = len(_event(b"position", first))
         count = min(max_records or _IDS_BYTES, _IDS_BYTES // id_bytes)
         call.framing_bytes = id_bytes * min(unsent, count)
         request = ConsumeRecordsRequest(max_records=count)
@@ -174,7 +182,7 @@ class EventStreams:
             # With a key, a partition can have several runs of records.
             for number, records in groupby(response.records, attrgetter("partition")):
                 unbegun -= {number}
-                so_far = replace(last, offsets=list(sent.values()), unbegun=unbegun)
+                so_far = replace(last, offsets=list(sent.values()), unbegun=unbegun, began=first.began)
                 head = b"id: %b\ndata: " % so_far.template(number)
                 await permit.spend(len(sent) // _OFFSETS_PER_US)
                 for record in records:

@@ -91,6 +91,7 @@ CONSUME_QUERY: Final[Fields] = {
     "until_end": Kind.SWITCH,
     "key": Kind.BYTES,
     "reverse": Kind.SWITCH,
+    "allow_missed_deletes": Kind.SWITCH,
 }
 
 

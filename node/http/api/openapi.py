@@ -68,7 +68,7 @@ def _schemas() -> _Json:
     record = _object(_properties(fields.RECORD) | headers, [*position, "timestamp_ms", "headers"])
     offsets = _properties(dict.fromkeys(("next_offset", "start_offset", "end_offset"), UINT64))
     topic = {"partition_count": _schema(UINT32), "topic_id": _STRING, "token": _OPAQUE}
-    progress = _properties({"cursor": Kind.CURSOR, "caught_up": Kind.SWITCH})
+    progress = _properties({"cursor": Kind.CURSOR, "caught_up": Kind.SWITCH, "deletes_since": Kind.OPAQUE})
     progress |= _properties({"key": Kind.BYTES, "key_base64": Kind.BASE64})
     produced = {"positions": _array(_object(position)), "token": _OPAQUE, "duplicate": _schema(Kind.SWITCH)}
     metadata = {"type": "object", "additionalProperties": _STRING}

@@ -54,6 +54,8 @@ async def consumed_json(raw: bytes, encoding: Encoding, permit: Permit) -> bytea
     if response.cursor:
         caught_up = b"true" if response.caught_up else b"false"
         out += b',"cursor":"%b","caught_up":%b' % (response.cursor.encode(), caught_up)
+    if response.deletes_since:
+        out += b',"deletes_since":"%b"' % _opaque(response.deletes_since)
     if response.HasField("key"):
         await _add_field(out, b"key", response.key, _plain(encoding), permit)
     out += b',"topic_id":"%d","token":"%b"}\n' % (response.topic_id, _opaque(response.token))

@@ -51,8 +51,10 @@ class RecordConsumeService:
             )
         if (message := await self._one_record(request, call)) is not None:
             return message
-        read = await start_read(self._reads, request, call)
+        read = await start_read(self._reads, request, call, is_stream=False)
         await read.quota.allow()
+        if read.must_confirm_end and _may_reach_end(read, request):  # first, so that the page is complete
+            await read.confirm_end()
         return await self._next(read, request, call.time_left_s(_wait_s(request)))
 
     @handles(Method.RECORDS_CONSUME_STREAM)
@@ -60,7 +62,7 @@ class RecordConsumeService:
         """Stream records, without end unless `until_end`. The consistency applies to the first response."""
         request = await parse(ConsumeRecordsRequest, raw)
         check_streamable(request)
-        read = await start_read(self._reads, request, call)
+        read = await start_read(self._reads, request, call, is_stream=True)
         if read.is_reverse and not request.until_end:
             raise Refusal(
                 Reason.BAD_REQUEST, "reverse: it ends at the oldest record, so a stream needs `until_end`"
@@ -106,6 +108,9 @@ class RecordConsumeService:
         )
         if selected is None:
             return None
+        is_last = request.offset + 1 >= selected.place.partition.stable_offset
+        if is_last and request.require_current and not request.exact:
+            return None  # the leader has to confirm the end
         read = TopicRead(self._reads, call, selected.place, request.offset)
         draft = await self.pager.unpack(read, request, [selected])
         if not draft.response.records:
@@ -148,6 +153,8 @@ class RecordConsumeService:
             order.release()
         if request.exact and not draft.response.records:
             raise self._not_readable_yet(read.place(request.partition), request.offset)
+        if read.must_confirm_end and read.is_caught_up:  # there were fewer records than offsets
+            await read.confirm_end()
         self._describe(read, request, draft.response)
         return draft
 
@@ -162,6 +169,10 @@ class RecordConsumeService:
             response.next_offset = read.offsets[read.partition or 0]
             response.start_offset = partition.start_offset
             response.end_offset = partition.stable_offset
+            if request.offset > partition.start_offset and not (request.cursor or request.exact):
+                response.deletes_since = self._raft_group.encoder.deletes_since(
+                    read.place(read.partition or 0), request.offset
+                )
         if wants_cursor(request):
             response.caught_up = read.is_caught_up
             response.cursor = str(Cursor.of(self._machine.birth_id, read))
@@ -197,6 +208,10 @@ async def _follow_key(read: TopicRead) -> None:
         read.check_idle()
         if read.offsets != reported:
             return
+
+
+def _may_reach_end(read: TopicRead, request: ConsumeRecordsRequest) -> bool:
+    return read.key is not None or sum(map(len, read.unread_ranges().values())) <= max_records(request)
 
 
 def _wait_s(request: ConsumeRecordsRequest) -> float:

@@ -6,6 +6,7 @@
     CLUSTER.TOPIC.all.7-00-012        a leading zero marks a partition that the read has not begun
     kKEY.CLUSTER.TOPIC.all.7-0-12     the read follows one key, which is in URL-safe base64
     rKEY.CLUSTER.TOPIC.all.7-0-12     the same in reverse: it continues before these offsets
+    s90.CLUSTER.TOPIC.2.12            the Raft index at which a read of a compacted topic began; after any key
 
 The first two are the ids of event streams. Clients store cursors, so every form stays valid.
 Other cursors start with a checksum, because one that is cut short would be a valid, earlier position.
@@ -19,6 +20,7 @@ import re
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from quorumlog.node.base.refusal import Refusal
@@ -36,7 +38,7 @@ _KEY: Final = f"[A-Za-z0-9_-]{{0,{-(-KEY_BYTES_MAX * 4 // 3)}}}"
 _OFFSET: Final = "[0-9]{1,19}"  # it fits 64 bits
 # Every part is bounded, so a cursor has at most 21 kB, and longer text is not even scanned.
 PATTERN: Final = re.compile(
-    rf"([0-9a-f]{{8}}_)?(?:([kr])({_KEY})\.)?"
+    rf"([0-9a-f]{{8}}_)?(?:([kr])({_KEY})\.)?(?:s({_OFFSET})\.)?"
     rf"([0-9a-f]{{32}}|)\.([1-9][0-9]{{0,18}})\.(?:([0-9]{{1,9}})\.({_OFFSET})|"
     rf"{_ALL}\.({_OFFSET}(?:-{_OFFSET}){{0,{MAX_PARTITIONS_PER_TOPIC - 1}}})(?:\.([0-9]{{1,9}}))?)"
 )
@@ -54,6 +56,7 @@ class Cursor:
     unbegun: frozenset[int] = frozenset()  # the partitions that start at their oldest record, if it is later
     key: bytes | None = None
     is_reverse: bool = False
+    began: int = 0  # see TopicRead
 
     @classmethod
     def of(cls, cluster_id: bytes, read: TopicRead) -> Cursor:
@@ -69,6 +72,7 @@ class Cursor:
             unbegun,
             read.key,
             read.is_reverse,
+            read.began_for_cursor,
         )
 
     @classmethod
@@ -77,25 +81,17 @@ class Cursor:
         match = PATTERN.fullmatch(text)
         if match is None:
             raise _malformed(field)
-        checksum, direction, key_text, cluster_id, topic_id, partition, offset, offsets, turn = match.groups()
+        checksum, direction, key_text, began, cluster_id, topic_id, *position = match.groups()
+        partition, offset, offsets, turn = position
         if checksum and checksum != _checksum(text.removeprefix(checksum)):
             raise _malformed(field)
         ids = bytes.fromhex(cluster_id), int(topic_id)
         key = None if key_text is None else _decoded(key_text, field)
+        make = partial(cls, *ids, key=key, is_reverse=direction == "r", began=int(began or 0))
         if partition:
-            return cls(
-                *ids,
-                int(partition),
-                [int(offset)],
-                0,
-                _marked([offset], int(partition)),
-                key,
-                direction == "r",
-            )
+            return make(int(partition), [int(offset)], 0, _marked([offset], int(partition)))
         texts = offsets.split("-")
-        cursor = cls(
-            *ids, None, list(map(int, texts)), int(turn or 0), _marked(texts, 0), key, direction == "r"
-        )
+        cursor = make(None, list(map(int, texts)), int(turn or 0), _marked(texts, 0))
         if cursor.turn > cursor.last_partition:
             raise _malformed(field)
         return cursor
@@ -125,7 +121,8 @@ class Cursor:
     def _head(self) -> str:
         key = "" if self.key is None else f"{'r' if self.is_reverse else 'k'}{_encoded(self.key)}."
         scope = _ALL if self.partition is None else self.partition
-        return f"{key}{self.cluster_id.hex()}.{self.topic_id}.{scope}."
+        began = f"s{self.began}." if self.began else ""
+        return f"{key}{began}{self.cluster_id.hex()}.{self.topic_id}.{scope}."
 
     @property
     def last_partition(self) -> int:

@@ -137,10 +137,10 @@ class Pager:
         if count := len(draft.response.records):
             await read.call.reserve(len(message))
         await read.release(draft.jobs)
+        before = draft.before or {each.place.number: each.offset for each in draft.chosen}
+        read.check_deletes(before)
         if count and any(map(self._reader.is_outdated, draft.chosen)):
-            read.rewind(
-                draft.before or {each.place.number: each.offset for each in draft.chosen}, draft.begun
-            )
+            read.rewind(before, draft.begun)
             await read.call.reserve(0)  # the next page may wait for records
             return None
         read.count_sent(count, len(message))

@@ -10,11 +10,14 @@ from quorumlog.node.requests.call import Call, deadline_of
 from quorumlog.node.service.records.cursor import KEY_BYTES_MAX, Cursor
 from quorumlog.node.service.topic_read import Reads, TopicRead
 from quorumlog.proto import service_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.records_pb2 import ConsumeRecordsRequest
 
 
-async def start_read(reads: Reads, request: ConsumeRecordsRequest, call: Call) -> TopicRead:
+async def start_read(
+    reads: Reads, request: ConsumeRecordsRequest, call: Call, *, is_stream: bool
+) -> TopicRead:
     """Wait until this node meets the request's consistency, and return the read. Raises Refusal."""
     raft_group = reads.raft_group
     _check_fields(request)
@@ -43,9 +46,37 @@ async def start_read(reads: Reads, request: ConsumeRecordsRequest, call: Call) -
         fetch.require_current = not request.allow_stale  # for the waits at the end of the partition
     read.skip_deleted_starts()
     read.check_offsets()
+    _watch_deletes(raft_group, request, read, cursor, is_stream=is_stream)
     if request.until_end:
         read.fix_end()
+    is_confirmed = is_lookup or is_linearizable(request)
+    read.must_confirm_end = request.require_current and not (
+        is_confirmed or is_stream or request.exact or read.is_reverse
+    )
     return read
+
+
+def _watch_deletes(
+    raft_group: RaftGroup,
+    request: ConsumeRecordsRequest,
+    read: TopicRead,
+    cursor: Cursor | None,
+    *,
+    is_stream: bool,
+) -> None:
+    """Decide when the read began, and raise Refusal if it has missed a tombstone since.
+
+    One response from an offset may be a page of a read that began a moment ago, so it only has a note.
+    """
+    machine, partitions = raft_group.machine, read.topic.partitions
+    is_resumed = (cursor is not None or (is_stream and request.HasField("offset"))) and any(
+        offset > partitions[number].start_offset and number not in read.unbegun
+        for number, offset in read.offsets.items()
+    )
+    read.began = machine.applied_index if not is_resumed else 0 if cursor is None else cursor.began
+    can_tell = cursor is None or Feature.DATED_CURSORS.is_in(machine.feature_level)
+    read.is_strict = can_tell and not (request.allow_missed_deletes or read.is_reverse)
+    read.check_deletes(read.offsets)
 
 
 def is_linearizable(request: ConsumeRecordsRequest) -> bool:
@@ -74,12 +105,14 @@ def check_partition_choice(request: ConsumeRecordsRequest, topic: Topic) -> None
     """Raise Refusal if a topic has several partitions, and the request does not say which it reads."""
     if (count := len(topic.partitions)) == 1:
         return
-    is_chosen = (
-        names_partition(request) or request.all_partitions or request.cursor or request.HasField("key")
-    )
+    # A response for all partitions has no `next_offset`, so a reader by offset would get one page forever.
+    is_whole_key = request.HasField("key") and not request.HasField("offset")
+    is_chosen = names_partition(request) or request.all_partitions or request.cursor or is_whole_key
     if request.single_partition or not is_chosen:
         problem = f"partition: topic {topic.name} has {count} partitions; choose one from 0 to {count - 1}"
-        other = "" if request.HasField("offset") else ", or set `all_partitions`"
+        other = ", or set `all_partitions`"
+        if request.HasField("offset"):
+            other = ", or set `all_partitions` and continue by `cursor`" if request.HasField("key") else ""
         raise Refusal(Reason.BAD_REQUEST, problem + other, partitions=count)
 
 

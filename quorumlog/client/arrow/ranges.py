@@ -20,7 +20,7 @@ from quorumlog.client.consumer.options import ConsumerOptions, end_offset, parti
 from quorumlog.client.consumer.starts import EARLIEST, LATEST, Start, StartAt, parse_start
 from quorumlog.proto import service_pb2
 from quorumlog.proto.protocol import MIB
-from quorumlog.proto.token import Token
+from quorumlog.proto.token import Token, raft_index_in
 
 Bound: TypeAlias = "Start | Offsets | Mapping[int, int]"
 Chunk: TypeAlias = list[RecordBatch]  # consecutive batches of one partition; never empty
@@ -40,6 +40,8 @@ class TopicRange:
     topic_id: int
     token: bytes
     offsets: Mapping[int, range]  # by partition
+    resumed: frozenset[int] = frozenset()  # the partitions whose earlier records another scan may have read
+    is_strict: bool = True
 
     def __str__(self) -> str:
         return f"{self.topic} (id {self.topic_id}), {self.span} offsets"
@@ -123,7 +125,13 @@ class TopicRange:
 
     def _cursor(self, partition: int) -> Cursor:
         offsets, token = self.offsets[partition], Token(self.token)
-        return Cursor(self.topic, partition, offsets.start, offsets.stop, token=token, topic_id=self.topic_id)
+        cursor = Cursor(
+            self.topic, partition, offsets.start, offsets.stop, token=token, topic_id=self.topic_id
+        )
+        # Every split and every repeated read belongs to the one reader that began when the range was fixed.
+        cursor.strict, cursor.is_new = self.is_strict, False
+        cursor.began = 0 if partition in self.resumed else raft_index_in(token)
+        return cursor
 
 
 def _pieces(batch: RecordBatch, max_rows: int) -> list[RecordBatch]:
@@ -159,7 +167,12 @@ async def resolve(
         if isinstance(ends, dict):  # one number for all partitions is only an upper bound
             _check_written(f"end of {topic}/{number}", last, latest)
         offsets[number] = range(first, max(first, min(last, latest)))
-    return TopicRange(topic, topic_id, token, offsets)
+    resumed = frozenset(
+        number
+        for number in numbers
+        if (_places(starts, ends, number)[0].offset or 0) > described.topic.partitions[number].start_offset
+    )
+    return TopicRange(topic, topic_id, token, offsets, resumed)
 
 
 def _parsed(name: str, bound: Bound, topic: str) -> StartAt | dict[int, int]:

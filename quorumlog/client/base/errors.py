@@ -9,7 +9,7 @@
       InvalidRequest       the request cannot succeed unless it is changed
         WrongType, UnknownOption, Unsupported, UnknownNode, WrongCluster, UnknownGroup,
         UnknownTopic (TopicReplaced), UnknownPartition, TopicExists, InvalidName,
-        RecordTooLarge, TransactionTooLarge, InvalidBatch (UnreadableBatch)
+        RecordTooLarge, TransactionTooLarge, ResultTooLarge, InvalidBatch (UnreadableBatch)
       ProducerError        the cluster rejects the producer's id, epoch or sequence number
         ProducerFenced, UnknownProducer, OutOfSequence
       ClientClosed         the object can no longer be used
@@ -23,7 +23,7 @@ The other errors derive directly from QuorumlogError:
 
     writing          GuardFailed, AlreadyDone, DeliveryFailed, EncodingFailed, BufferTimeout
     reading          NoRecord, DeletesMissed, DataDamaged, DeserializationFailed
-    groups           GroupFenced, GroupNotEmpty, JobLost, UnknownMember
+    groups           GroupFenced, GroupNotEmpty, JobLost, UncommittedRecords, UnknownMember
     access           PermissionDenied, Unauthenticated
     administration   MembershipRefused, TransferFailed
     environment      LogFailed, MissingExtra
@@ -41,6 +41,7 @@ from quorumlog.proto.delays import without_hidden_names
 
 if TYPE_CHECKING:
     from quorumlog.client.base.records import Record
+    from quorumlog.client.base.topic_partition import TopicPartition
     from quorumlog.proto.token import Token
 
 
@@ -325,6 +326,12 @@ class TransactionTooLarge(InvalidRequest):
     default_hint = "split the transaction into smaller ones, each of which commits separately"
 
 
+class ResultTooLarge(InvalidRequest):
+    """A key has more records than read_key() returns at once. Read them in pages, or with a consumer."""
+
+    code = "RESULT_TOO_LARGE"
+
+
 class InvalidBatch(InvalidRequest):
     """A batch is malformed or fails its checksum."""
 
@@ -457,6 +464,16 @@ class GroupFenced(QuorumlogError):
     default_hint = "find the cause with `quorumlog group explain`"
 
 
+class UncommittedRecords(QuorumlogError):
+    """A loop was left early, or a last batch was not committed, so its records may or may not be processed.
+
+    Call commit() if they are. Otherwise call the consumer's redeliver() or the processor's drop(). If you
+    catch this error and read on, the records are redelivered.
+    """
+
+    code = "UNCOMMITTED_RECORDS"
+
+
 class JobLost(QuorumlogError):
     """The queue job was cancelled, deleted or taken from this worker, which should stop working on it."""
 
@@ -502,6 +519,8 @@ class OffsetOutOfRange(QuorumlogError):
     """The requested offset is outside the partition's readable range, `earliest` to `latest`."""
 
     code = "OFFSET_OUT_OF_RANGE"
+    #: In a group: each range of deleted records, as `(partition, first, after)`, like `on_gap`'s arguments.
+    gaps: Sequence[tuple[TopicPartition, int, int]] = ()
 
     @property
     def earliest(self) -> int:
@@ -558,7 +577,7 @@ class NoRecord(QuorumlogError):
 
 
 class DeletesMissed(QuorumlogError):
-    """A consumer of a compacted topic may have missed tombstones for values that it has read.
+    """A reader of a compacted topic may have missed tombstones for values that it has read.
 
     It fell behind by more than the topic's `delete_retention`. Discard what it has read, and start over. The
     partition does not advance until then, in a group too.
@@ -727,6 +746,14 @@ BY_REASON: Mapping[str, type[QuorumlogError]] = {
     },
     **_ALIASES,
 }
+
+
+def deletes_missed(topic: str, partition: int, offset: int) -> DeletesMissed:
+    """Return the error for a reader at this offset."""
+    return DeletesMissed(
+        f"{topic}/{partition}: tombstones after offset {offset} were removed before they were read",
+        metadata={"topic": topic, "partition": str(partition)},
+    )
 
 
 def copy_of(error: QuorumlogError) -> QuorumlogError:

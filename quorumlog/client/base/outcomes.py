@@ -70,6 +70,7 @@ def is_refusal(word: str) -> bool:
             | Reason.BATCH_TOO_LARGE
             | Reason.OFFSET_OUT_OF_RANGE
             | Reason.NO_RECORD
+            | Reason.DELETES_MISSED
             | Reason.FENCED_PRODUCER
             | Reason.OUT_OF_SEQUENCE
             | Reason.UNKNOWN_PRODUCER

@@ -3,6 +3,10 @@
 Read requests normally set `require_current`, so a stale node refuses them and the client tries another node.
 After a refusal, the client polls all nodes. While none is up to date, typically because quorum is lost, the
 client allows stale reads and logs a warning. A node that is too busy to tell counts as up to date.
+
+That suits a reader that follows a topic, because it gets the missing records later. A lookup of the newest
+record or of the end has no later: its caller would take an old result for final. So its target has
+`needs_current`, and it is never allowed to be stale.
 """
 
 from __future__ import annotations
@@ -11,6 +15,7 @@ import asyncio
 import logging
 import math
 import time
+from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 from weakref import WeakKeyDictionary
@@ -34,6 +39,7 @@ _POLL_S: Final = 0.5  # also before the first poll: nodes recover from a common 
 _POLL_TIMEOUT_S: Final = 2.0
 _IDLE_S: Final = 15.0  # the watch ends this long after the last read, or it would keep a dropped client alive
 _WARN_S: Final = 60.0
+_REFUSALS_KEPT: Final = 1_000  # enough for the last attempts of many concurrent reads
 
 
 def is_stale_refusal(error: errors.QuorumlogError) -> bool:
@@ -54,6 +60,7 @@ class StaleReads:
         self._tasks = tasks
         self._reason = ""  # set while stale reads are allowed
         self._streams: WeakKeyDictionary[ResponseStream, None] = WeakKeyDictionary()  # see opened()
+        self._refusals: deque[errors.Attempt] = deque(maxlen=_REFUSALS_KEPT)
         self._watch: asyncio.Task[None] | None = None
         self._read_s = self._warned_s = -math.inf
 
@@ -62,7 +69,7 @@ class StaleReads:
         if type(request) not in READS:
             return
         self._read_s = time.monotonic()
-        request.require_current = not (self._reason or target.accepts_stale)
+        request.require_current = target.needs_current or not (self._reason or target.accepts_stale)
         if request.require_current or self._read_s < self._warned_s + _WARN_S:
             return
         is_linearizable = getattr(request, "consistency", None) == service_pb2.CONSISTENCY_LINEARIZABLE
@@ -77,8 +84,26 @@ class StaleReads:
         if self._reason:
             self._streams[stream] = None
 
-    def refused(self) -> None:
+    def explained(self, error: errors.Unavailable) -> errors.Unavailable:
+        """Return the error of a read with `needs_current`. If a stale node could serve it, say how.
+
+        The last attempt may have gone to a node that is down, or may have been cut short by the deadline.
+        """
+        stale = next((each for each in reversed(error.attempts) if each in self._refusals), None)
+        if stale is None:
+            return error
+        explained = errors.NotCaughtUp(
+            f"no node that this read may use is current, so its result could be outdated: {stale.cause}; "
+            'to read what the node has, pass consistency="committed"',
+            attempts=tuple({each.address: each for each in error.attempts}.values()),
+            metadata=error.metadata,
+        )
+        explained.answered = True
+        return explained
+
+    def refused(self, error: errors.QuorumlogError) -> None:
         """Start polling for an up-to-date node, because a stale node has refused a read."""
+        self._refusals += error.attempts
         if self._watch is None or self._watch.done():
             self._watch = self._tasks.start(self._wait_for_current_node())
 

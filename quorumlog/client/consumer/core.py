@@ -298,12 +298,15 @@ class ConsumerCore(Generic[K, V]):
                 self._start(partition)
         return error
 
-    def find_gap(self) -> tuple[TopicPartition, OffsetOutOfRange] | None:
-        """Return a partition whose next records were deleted, and its fetch error. A seek discards that."""
-        for partition, error in self._failures or ():
-            if isinstance(error, OffsetOutOfRange) and error.earliest > self.position(partition):
-                return partition, error
-        return None
+    def find_gaps(self) -> dict[TopicPartition, OffsetOutOfRange]:
+        """Return the partitions whose next records were deleted, with their errors. A seek discards those."""
+        if not self._failures:
+            return {}
+        return {
+            partition: error
+            for partition, error in self._failures
+            if isinstance(error, OffsetOutOfRange) and error.earliest > self.position(partition)
+        }
 
     # For the user.
 

@@ -174,11 +174,7 @@ class Cursor:
         if not response.deletes_since:
             return
         if self.began < raft_index_in(response.deletes_since):
-            place = f"{self.topic}/{self.partition}"
-            raise errors.DeletesMissed(
-                f"{place}: tombstones after offset {self.fetched} were removed before they were read",
-                metadata={"topic": self.topic, "partition": str(self.partition)},
-            )
+            raise errors.deletes_missed(self.topic, self.partition, self.fetched)
         self.needs_began_until = response.high_watermark
 
     def begin_later(self, earliest: int, *, is_lost: bool = False) -> bool:

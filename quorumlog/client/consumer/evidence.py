@@ -1,37 +1,45 @@
-"""Detects that the application has left a loop over a batch early.
+"""Detects that the application has left a loop early, so that nobody knows whether its records are processed.
 
 A record or batch counts as processed only when the application asks for the next one, or commits. How a
 consumer is closed proves nothing: a `break` before the work, a caught exception and a finished job all look
 the same. Nor does a full pass over a batch, which may only have copied it.
 
-An unfinished pass does prove something: the application has not handled the rest of the batch. So that rest
-is redelivered, even if the application asks for the next batch.
+A loop that was left is ambiguous too. An exception may have interrupted the work, but `any()`, `islice()` and
+`zip()` also leave their loops, with all the work done. Counting those records as processed could lose them,
+and redelivering them could repeat them forever. So the next read raises UncommittedRecords, and the
+application chooses. If it only reads on, the records are redelivered.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Iterator, Sequence
+import weakref
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields
+from functools import partial
 from itertools import chain, compress, repeat
 from operator import length_hint
-from typing import Any, TypeVar
+from typing import Any, Generic, TypeVar
 
+from quorumlog.client.base.errors import UncommittedRecords
 from quorumlog.client.base.records import Record, RecordBatch
+from quorumlog.client.base.topic_partition import TopicPartition
 
 log = logging.getLogger("quorumlog.client")
 
 _Item = TypeVar("_Item")
+_Loop = TypeVar("_Loop")
 
 
 class Traversal:
     """Tracks the application's latest pass over a batch. A pass begins when it yields its first item."""
 
-    __slots__ = ("_count", "_left")
+    __slots__ = ("_count", "_left", "has_finished")
 
     def __init__(self) -> None:
         self._left: Iterator[Any] | None = None  # knows how many items are left; None: no pass is unfinished
         self._count = 0  # of the items in that pass; 0 if they are not in the batch's order
+        self.has_finished = False  # any pass
 
     def over(self, items: Iterator[_Item], count: int, left: Iterator[Any] | None = None) -> Iterator[_Item]:
         """Wrap an iterator over a batch, with `count` as above. `left` has its length, if it has none."""
@@ -39,6 +47,7 @@ class Traversal:
 
     def _note(self, left: Iterator[Any] | None, count: int) -> Iterator[Any]:
         self._left, self._count = left, count
+        self.has_finished |= left is None
         yield from ()
 
     @property
@@ -50,6 +59,71 @@ class Traversal:
     def left_at(self) -> int | None:
         """The index of the first record that an unfinished pass may not have processed, or None."""
         return None if (left := self.progress) is None else max(0, self._count - left - 1)
+
+
+class Evidence:
+    """What the application's loops, over a consumer and over its last batch, say of the records in flight."""
+
+    __slots__ = ("_has_new_loop", "_loop", "is_told", "needs_check", "traversal")
+
+    def __init__(self) -> None:
+        self.needs_check: object = False  # if false, the next read need not look at anything else here
+        self.is_told = False  # a read has raised UncommittedRecords for the records in flight
+        self.traversal: Traversal | None = None  # of the batch in flight
+        self._loop: weakref.ref[Any] | None = None
+        self._has_new_loop = False  # so the one before it was left
+
+    def begin_loop(self, loop: _Loop) -> _Loop:
+        """Note a loop over the consumer. `loop` is an object that Python frees when that loop is left."""
+        if self._loop is not None:
+            self.needs_check = self._has_new_loop = True
+        # The callback is built in: Python would swallow a Ctrl-C that arrived in a function of ours.
+        self._loop = weakref.ref(loop, partial(setattr, self, "needs_check"))
+        return loop
+
+    def begin_batch(self, traversal: Traversal) -> Traversal:
+        """Note that the application gets a batch, whose passes `traversal` tracks."""
+        self.needs_check, self.traversal = True, traversal
+        return traversal
+
+    @property
+    def left_at(self) -> int | None:
+        """The index of the first record in flight that a left loop may not have processed, or None."""
+        if self.traversal is not None and (index := self.traversal.left_at) is not None:
+            return index
+        return 0 if self._has_new_loop or self._has_loop_ended else None
+
+    @property
+    def _has_loop_ended(self) -> bool:
+        return self._loop is not None and self._loop() is None
+
+    def has_seen_batch(self, *, is_first: bool) -> bool:
+        """Return whether the application has looped over the whole batch in flight.
+
+        `zip(results, batch)` cannot be told from a `break` at the last record, which is an ordinary way to
+        stop. So that counts only for the consumer's first batch, which would otherwise be repeated forever.
+        """
+        traversal = self.traversal
+        return traversal is not None and (traversal.has_finished or (is_first and traversal.progress == 0))
+
+    def settle(self) -> None:
+        """Forget the records in flight, because they are processed or will be redelivered."""
+        self.needs_check = self.is_told = self._has_new_loop = False
+        self.traversal = None
+        if self._has_loop_ended:
+            self._loop = None
+
+
+class AsyncLoop(Generic[_Item]):
+    """The iterator of one `async for`. Its step is a slot, not a method, which saves a call for each item."""
+
+    __slots__ = ("__anext__",)
+
+    def __init__(self, step: Callable[[], Awaitable[_Item]]) -> None:
+        self.__anext__ = step
+
+    def __aiter__(self) -> AsyncLoop[_Item]:
+        return self
 
 
 class TraversedList(list[_Item]):
@@ -132,14 +206,24 @@ def warn_of_no_progress(count: int) -> None:
     )
 
 
-def warn_of_left_loop(topic: str, partition: int, offset: int) -> None:
-    """Warn that a running consumer returns records again, because the loop that had them was left."""
-    log.warning(
-        (
-            "%s/%d is redelivered from offset %d, because a loop was left before its end; if its records "
-            "are processed, call commit() before you read on"
-        ),
-        topic,
-        partition,
-        offset,
+def left_loop(offsets: Mapping[TopicPartition, int], redeliver: str) -> UncommittedRecords:
+    """Return the error of the read after a left loop. `redeliver` is the call that repeats the records."""
+    return UncommittedRecords(
+        f"a loop was left before its end, so it is unknown whether {_named(offsets)} are processed; after "
+        f"such a loop, call commit() if they are, or {redeliver}() to receive them again",
+        hint="break, exceptions, any(), islice() and zip() all leave a loop; reading on redelivers them",
     )
+
+
+def uncommitted_batch(offsets: Mapping[TopicPartition, int], redeliver: str) -> UncommittedRecords:
+    """Return the error for a last batch that the application has looped over, but has not committed."""
+    return UncommittedRecords(
+        f"the last batch was not committed, so {_named(offsets)} will be redelivered; before you close, call "
+        f"commit() if they are processed, or {redeliver}() if they are not"
+    )
+
+
+def _named(offsets: Mapping[TopicPartition, int]) -> str:
+    (topic, partition), offset = next(iter(offsets.items()))
+    others = f", and those of {len(offsets) - 1} more partition(s)," if len(offsets) > 1 else ""
+    return f"the records of {topic}/{partition} from offset {offset}{others}"

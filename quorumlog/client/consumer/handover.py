@@ -10,7 +10,7 @@ from typing import Any, Generic, TypeAlias, TypeVar
 
 from quorumlog.client.base.records import K, Record, RecordBatch, V
 from quorumlog.client.base.topic_partition import TopicPartition
-from quorumlog.client.consumer.evidence import Traversal, TraversedBatch, TraversedList
+from quorumlog.client.consumer.evidence import Evidence, Traversal, TraversedBatch, TraversedList
 
 _Item = TypeVar("_Item")
 _Delivery: TypeAlias = Record[K, V] | RecordBatch | list[Record[K, V]]
@@ -45,22 +45,12 @@ class Handover(Generic[K, V]):
       appends it to `in_flight` in two plain steps, which is faster.
     """
 
-    __slots__ = (
-        "_batch",
-        "first",
-        "in_flight",
-        "is_looping",
-        "is_watched",
-        "records",
-        "traversal",
-        "unread",
-    )
+    __slots__ = ("_batch", "evidence", "first", "in_flight", "is_watched", "records", "unread")
 
     def __init__(self) -> None:
         self.is_watched = False  # the consumer auto-commits, so it tracks what the user reads
-        self.is_looping = False  # the program has begun a loop over records or batches
+        self.evidence = Evidence()  # of what the application has done with `given`
         self.first: Record[K, V] | RecordBatch | None = None  # the consumer's very first delivery
-        self.traversal: Traversal | None = None  # of `given`, if that is a batch
         self.in_flight: deque[_Delivery[K, V] | None] = deque([None], maxlen=1)  # holds `given`
         self._batch: deque[RecordBatch] = deque()  # a new one for each batch
         self.records: deque[Record[K, V]] = deque()
@@ -160,19 +150,18 @@ class Handover(Generic[K, V]):
         return self._tracked(records) if self.is_watched and records else records.copy()
 
     def _tracked(self, records: list[Record[K, V]]) -> list[Record[K, V]]:
-        self.traversal = traversal = Traversal()
-        return TraversedList(records, traversal)
+        return TraversedList(records, self.evidence.begin_batch(Traversal()))
 
     def view_of(self, batch: RecordBatch) -> RecordBatch:
         """Return a batch for the application. With auto-commit, wrap it to track what is read."""
         if not self.is_watched:
             return batch
-        self.traversal = traversal = Traversal()
-        return TraversedBatch.of(batch, traversal)
+        return TraversedBatch.of(batch, self.evidence.begin_batch(Traversal()))
 
     def progress(self) -> object:
         """Return a value that changes whenever the application reads a record, for stall detection."""
-        return len(self.records), None if self.traversal is None else self.traversal.progress
+        traversal = self.evidence.traversal
+        return len(self.records), None if traversal is None else traversal.progress
 
     @property
     def holds_first(self) -> bool:

@@ -1,6 +1,7 @@
 """Reads by offset and by key, which use the node's Records service instead of a consumer's fetches.
 
     paging.py        a read's checked arguments, and the page that a read by offset collects
+    beginnings.py    when the reads by offset began, to tell whether they have missed a tombstone
     key_paging.py    the same for a read by key
     key_position.py  where a read by key continues
     reader.py        requests the records from a replica with Records/Consume, and names the errors

@@ -69,8 +69,8 @@ class AsyncKeyConsumer(Surface, Generic[K, V]):
                 ...
 
     A node sends it only this key's records. It continues on another replica if that node fails. Reads raise
-    UnknownTopic, OffsetOutOfRange if offsets that it had not passed were trimmed, DataDamaged, or
-    ConnectionFailed if no node responds. After DeserializationFailed, the next read skips the record.
+    UnknownTopic, OffsetOutOfRange if offsets that it had not passed were trimmed, DeletesMissed, DataDamaged,
+    or ConnectionFailed if no node responds. After DeserializationFailed, the next read skips the record.
     """
 
     def __init__(self, connection: Connection, source: KeySource, options: ConsumerOptions) -> None:

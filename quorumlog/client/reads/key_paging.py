@@ -4,14 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from typing import Final
 
 from quorumlog.client.base import arguments
-from quorumlog.client.base.errors import WrongType
+from quorumlog.client.base.errors import ResultTooLarge, WrongType
 from quorumlog.client.base.records import Record
 from quorumlog.client.consumer.options import After, Consistency
 from quorumlog.client.reads.key_position import KeyPosition
 from quorumlog.client.reads.paging import Read
+from quorumlog.proto.protocol import MIB
 from quorumlog.proto.records_private_pb2 import ConsumeRecordsRequest, ConsumeRecordsResponse
+
+# Of a read without a count, with Python's overhead: about 200,000 small records.
+WHOLE_KEY_BYTES: Final = 64 * MIB
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,22 +35,29 @@ class KeyPage:
 
 
 class KeyRead(Read):
-    """One page of a key's records. It collects responses until it is done."""
+    """A key's records, or one page of them. It collects responses until it is done."""
 
-    __slots__ = ("is_caught_up", "key", "position", "start")
+    __slots__ = ("is_caught_up", "key", "position", "start", "strict")
 
     def __init__(
         self,
         topic: str,
         key: bytes,
-        count: int,
+        count: int | None,
         position: KeyPosition,
         from_node: str | None,
         consistency: Consistency,
         after: After,
+        *,
+        strict: bool = True,
     ) -> None:
         """Check the caller's arguments. Raises InvalidRequest."""
-        super().__init__(topic, count, from_node, consistency, after)
+        super().__init__(
+            topic, arguments.INT64_MAX if count is None else count, from_node, consistency, after
+        )
+        self.is_whole = count is None
+        self.needs_current = self.is_final and not position.cursor
+        self.strict = strict
         self.key = checked_key(key)
         self.position = position
         self.start: ConsumeRecordsRequest | None = None  # with the `start` for a read without a cursor
@@ -54,6 +66,7 @@ class KeyRead(Read):
     def request(self, session: bytes) -> ConsumeRecordsRequest:
         request = super().request(session)
         request.key, request.reverse = self.key, self.position.reverse
+        request.allow_missed_deletes = not self.strict
         if self.position.cursor:
             request.cursor = self.position.cursor
         elif self.start is not None:
@@ -64,6 +77,14 @@ class KeyRead(Read):
         new, self.position = self.position.advance(records, response.cursor)
         self.is_caught_up = response.caught_up
         self._collect(new, response.ByteSize(), is_at_end=response.caught_up)
+        if self.is_whole and self._size > WHOLE_KEY_BYTES:
+            raise ResultTooLarge(
+                f"{self.topic}: the key's records exceed {WHOLE_KEY_BYTES // MIB} MiB; read them in pages, "
+                "with `count` and each page's `cursor`, or iterate over consumer(key=..., end='latest')"
+            )
+
+    def reaches_end(self, response: ConsumeRecordsResponse) -> bool:
+        return response.caught_up and not self.position.reverse
 
     def page(self) -> KeyPage:
         """Return what has been collected."""

@@ -21,8 +21,9 @@ from quorumlog.proto.records_private_pb2 import ConsumeRecordsRequest, ConsumeRe
 
 # A resumed consumer fetches its last page again, and a process may have thousands of consumers.
 _PAGE_RECORDS: Final = 1_000
-_OPTIONS: Final = frozenset(
-    ("start", "end", "reverse", "from_node", "consistency", "after", "key_deserializer", "value_deserializer")
+_OPTIONS: Final = (
+    *("start", "end", "reverse", "from_node", "consistency", "after", "strict"),
+    *("key_deserializer", "value_deserializer"),
 )
 
 
@@ -184,9 +185,10 @@ class KeySource:
 
     def _new_read(self, count: int, position: KeyPosition) -> KeyRead:
         options = self._options
-        read = KeyRead(
-            self.topic, self.key, count, position, options.from_node, options.consistency, options.after
-        )
+        choice = options.from_node, options.consistency, options.after
+        read = KeyRead(self.topic, self.key, count, position, *choice, strict=options.strict)
+        if not (options.reverse or options.end is not None):  # it gets the newer records later
+            read.is_final = read.needs_current = False
         read.seen = self._seen
         return read
 
@@ -215,8 +217,7 @@ def _count_while(test: Callable[[Record], bool], records: Sequence[Record]) -> i
 def _checked_start(options: ConsumerOptions) -> StartAt:
     """Return the start, if all options make sense for one key. Raises UnknownOption."""
     for option in fields(options):
-        is_harmless = option.name in _OPTIONS or option.name == "strict"
-        if not is_harmless and getattr(options, option.name) != option.default:
+        if option.name not in _OPTIONS and getattr(options, option.name) != option.default:
             hint = "to resume it later, store its `cursor`" if option.name == "group" else ""
             raise errors.UnknownOption(f"{option.name}: cannot be combined with key", hint=hint)
     start = parse_start(options.start)

@@ -16,7 +16,12 @@ from quorumlog.client.connection.link import ResponseStream, lost
 from quorumlog.client.consumer.fetching.attempts import noting_failures
 from quorumlog.client.consumer.fetching.replica_choice import ReplicaChoice
 from quorumlog.client.reads.key_paging import KeyRead
-from quorumlog.client.reads.reader import too_old, unless_undecodable, why_key_out_of_range
+from quorumlog.client.reads.reader import (
+    too_old,
+    unless_undecodable,
+    why_key_missed_deletes,
+    why_key_out_of_range,
+)
 from quorumlog.proto.records_private_pb2 import ConsumeRecordsResponse
 
 
@@ -77,6 +82,8 @@ async def _open(
         raise unless_undecodable(error, read) from None
     except errors.OffsetOutOfRange as error:
         raise why_key_out_of_range(error, read) from None
+    except errors.DeletesMissed as error:
+        raise why_key_missed_deletes(error, read) from None
     connection.record_success(target)
     if not first.in_log_order:
         raise too_old(target)

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from quorumlog.client.base import arguments
+from quorumlog.client.base.errors import deletes_missed
 from quorumlog.client.base.records import Record
 from quorumlog.client.consumer.options import (
     After,
@@ -16,8 +17,10 @@ from quorumlog.client.consumer.options import (
     token_of,
     tokens_for,
 )
+from quorumlog.client.reads.beginnings import Beginnings
 from quorumlog.proto.protocol import MIB
 from quorumlog.proto.records_private_pb2 import ConsumeRecordsRequest, ConsumeRecordsResponse
+from quorumlog.proto.token import raft_index_in
 
 # A page takes no further response once it holds this much, so that any count is safe to ask for.
 PAGE_BYTES: Final = 16 * MIB
@@ -50,8 +53,11 @@ class Read:
         "consistency",
         "from_node",
         "is_done",
+        "is_final",
         "is_indexing",
+        "is_whole",
         "left",
+        "needs_current",
         "records",
         "seen",
         "topic",
@@ -69,6 +75,9 @@ class Read:
         self.consistency = consistency
         self.after = token_of(after)
         self.is_done = False
+        self.is_whole = False  # the caller gets all records or an error, never a page
+        self.is_final = consistency != "committed"  # a stale node must not tell the caller where the end is
+        self.needs_current = False  # the next response will do that
         self.is_indexing = (
             False  # a node has refused the current request only because it is indexing the topic
         )
@@ -91,17 +100,30 @@ class Read:
         """Take the response to request(), and its records."""
         raise NotImplementedError
 
+    def reaches_end(self, response: ConsumeRecordsResponse) -> bool:
+        """Return whether a response would tell the caller that nothing newer exists."""
+        raise NotImplementedError
+
     def _collect(self, records: Sequence[Record], size: int, *, is_at_end: bool) -> None:
         self.records += records
         self.left -= len(records)
         self._size += size + _RECORD_BYTES * len(records) if records else 0
-        self.is_done = not self.left or is_at_end or self._size >= PAGE_BYTES
+        self.is_done = not self.left or is_at_end or (self._size >= PAGE_BYTES and not self.is_whole)
 
 
 class OffsetRead(Read):
     """One call of read() or read_many(). It collects responses until it is done."""
 
-    __slots__ = ("_end_offset", "has_begun", "is_exact", "offset", "partition", "topic_id")
+    __slots__ = (
+        "_began",
+        "_end_offset",
+        "beginnings",
+        "has_begun",
+        "is_exact",
+        "offset",
+        "partition",
+        "topic_id",
+    )
 
     def __init__(
         self,
@@ -124,6 +146,8 @@ class OffsetRead(Read):
         # The caller's, or that of the first response, so that a page never mixes two topics of one name.
         self.topic_id = arguments.topic_id(topic_id)
         self.has_begun = False
+        self.beginnings: Beginnings | None = None  # set if it raises DeletesMissed
+        self._began = 0
         self._end_offset = 0
 
     def request(self, session: bytes) -> ConsumeRecordsRequest:
@@ -136,7 +160,25 @@ class OffsetRead(Read):
         return request
 
     def take(self, response: ConsumeRecordsResponse, records: list[Record]) -> None:
+        if self.beginnings is not None:
+            since = raft_index_in(response.deletes_since) if response.deletes_since else 0
+            self.check_deletes(response.topic_id, response.start_offset, raft_index_in(response.token), since)
         self.add(records, response.ByteSize(), response.topic_id, response.next_offset, response.end_offset)
+
+    def reaches_end(self, response: ConsumeRecordsResponse) -> bool:
+        return response.next_offset >= response.end_offset and not self.is_exact
+
+    def check_deletes(self, topic_id: int, start_offset: int, raft_index: int, deletes_since: int) -> None:
+        """Before add(), raise DeletesMissed unless the read began at `deletes_since` or later."""
+        if self.beginnings is None:
+            return
+        partition = self.partition or 0
+        if self.offset <= start_offset:
+            self._began = raft_index
+        elif not self.has_begun:
+            self._began = self.beginnings.at((topic_id, partition, self.offset))
+        if self.offset > start_offset and self._began < deletes_since:
+            raise deletes_missed(self.topic, partition, self.offset)
 
     def add(
         self, records: Sequence[Record], size: int, topic_id: int, next_offset: int, end_offset: int
@@ -148,5 +190,8 @@ class OffsetRead(Read):
         self._collect(records, size, is_at_end=next_offset >= end_offset)
 
     def page(self) -> RecordPage:
-        """Return what has been collected."""
+        """Return what has been collected, and remember where the next page of this read may begin."""
+        if self._began and self.beginnings is not None and self.offset < self._end_offset:
+            for offset in {self.offset, *(each.offset + 1 for each in self.records[-1:])}:
+                self.beginnings.note((self.topic_id, self.partition or 0, offset), self._began)
         return RecordPage(self.records, self.offset, self._end_offset, self.topic_id)

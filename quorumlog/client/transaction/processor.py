@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Generic, overload
@@ -17,7 +17,7 @@ from quorumlog.client.base.retries import Backoff
 from quorumlog.client.base.surface import Surface, shorten
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.consumer.consumer import AsyncConsumer
-from quorumlog.client.consumer.evidence import Traversal, warn_of_left_loop, warn_of_no_progress
+from quorumlog.client.consumer.evidence import AsyncLoop, Traversal, left_loop
 from quorumlog.client.transaction.transaction import AsyncTransaction
 from quorumlog.proto.protocol import MIB
 
@@ -37,6 +37,10 @@ def fences_of(records: Iterable[Record[Any, Any]]) -> dict[TopicPartition, int]:
     """Return the fencing token of each partition that the records came from."""
     fences = {record[:2]: record.fence for record in records}
     return {TopicPartition(*partition): fence for partition, fence in fences.items()}
+
+
+def _first_offsets(records: Sequence[Record[Any, Any]]) -> dict[TopicPartition, int]:
+    return {TopicPartition(each.topic, each.partition): each.offset for each in reversed(records)}
 
 
 class ProcessorBatch(Sequence[Record[K, V]], Generic[K, V]):
@@ -108,8 +112,9 @@ class AsyncProcessor(Surface, Generic[K, V]):
     Requesting the next batch commits the previous batch's results and offsets in one transaction. If that
     fails, or the partitions have been reassigned, nothing is written and the records are redelivered.
 
-    If you leave this loop, or a loop over the batch, before its end, the batch's results are discarded and
-    its records are redelivered. To keep them, call commit() first.
+    If you leave this loop, or a loop over the batch, before its end, call commit() to keep the batch's
+    results, or drop() to have its records redelivered. Otherwise the next read raises UncommittedRecords, and
+    the one after it redelivers them.
     """
 
     def __init__(
@@ -130,9 +135,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
         self._idle_ms = idle_ms
         self._batch: ProcessorBatch[K, V] | None = None
         self._failures = 0
-        self._steps = 0
-        self._is_loop_new = False  # so the loop that had the last batch was left
-        self._redelivered: tuple[str, int, int] | None = None  # as of the last warning
+        self._evidence = consumer._core.handover.evidence
         self._began_s = 0.0  # the last step
         self._paced_records = INT64_MAX  # fewer after a step that was lost because it took too long
 
@@ -149,14 +152,11 @@ class AsyncProcessor(Surface, Generic[K, V]):
         try:
             if self._batch is not None:
                 self._batch._failed(error)
-                if error is None and self._steps == 1:
-                    warn_of_no_progress(len(self._batch))
         finally:
             await self._consumer.__aexit__(kind, error, trace)
 
-    def __aiter__(self) -> AsyncProcessor[K, V]:
-        self._is_loop_new = True
-        return self
+    def __aiter__(self) -> AsyncIterator[ProcessorBatch[K, V]]:
+        return AsyncLoop(self._evidence.begin_loop(self.__anext__))
 
     async def __anext__(self) -> ProcessorBatch[K, V]:
         try:
@@ -173,11 +173,10 @@ class AsyncProcessor(Surface, Generic[K, V]):
 
         If the commit fails, the previous batch's records are redelivered after a backoff.
         """
-        is_loop_new, self._is_loop_new = self._is_loop_new, False
-        if (left := self._batch) is not None and (is_loop_new or left._traversal.left_at is not None):
-            if left[0][:3] != self._redelivered:  # a program may retry a batch many times
-                self._redelivered = left[0][:3]
-                warn_of_left_loop(*self._redelivered)
+        if self._batch is not None and self._evidence.left_at is not None:
+            if not self._evidence.is_told:
+                self._evidence.is_told = True
+                raise left_loop(_first_offsets(self._batch._records), "drop")
             self.drop()
         await self.commit()
         records = await self._next_records()
@@ -186,8 +185,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
         group = self._consumer._options.group
         span = None if self._tracing is None else self._tracing.process(records, group)
         self._batch = ProcessorBatch(records, self._new_transaction(), span)
-        self._consumer._core.handover.traversal = self._batch._traversal
-        self._steps += 1
+        self._evidence.begin_batch(self._batch._traversal)
         self._began_s = asyncio.get_running_loop().time()
         return self._batch
 
@@ -237,11 +235,13 @@ class AsyncProcessor(Surface, Generic[K, V]):
         if self._batch is not None:
             self._batch._failed(None)
         self._batch = None
+        self._evidence.settle()
         self._consumer._group.failed(None)
 
     async def _finish(self) -> None:
         """Commit the results of the last batch. If that fails, its records are redelivered."""
         batch, self._batch = self._batch, None
+        self._evidence.settle()
         if batch is None:
             return
         took_s = asyncio.get_running_loop().time() - self._began_s

@@ -269,7 +269,7 @@ async def _print(
     if options.exact_key is not None:
         check_options(options, start, end)
         async with client_of(options) as client:
-            await print_key(client, options, show, start, end, left, reverse=reverse)
+            await print_key(client, options, show, start, end, left, reverse=reverse, skips=skips)
         return 0
     async with client_of(options) as client:
         topics = await _matching(client, options.topics) if options.regex else options.topics

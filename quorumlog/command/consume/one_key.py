@@ -14,7 +14,7 @@ from quorumlog.command.consume.printer import Show, cancel_on_broken_pipe
 from quorumlog.command.shell.ignored_options import given
 from quorumlog.command.shell.options import Options
 
-_NOT_WITH_KEY: Final = "key", "regex", "partition", "group", "skip_missing"
+_NOT_WITH_KEY: Final = "key", "regex", "partition", "group"
 _RECORDS_MAX: Final = 1_000  # that are printed together
 
 
@@ -53,6 +53,7 @@ async def print_key(
     left: int,
     *,
     reverse: bool,
+    skips: bool,
 ) -> None:
     """Print up to `left` records, until the end or the idle timeout."""
     consumer = client.consumer(
@@ -61,6 +62,7 @@ async def print_key(
         start=start or "earliest",
         end=None if end is None else "latest",
         reverse=reverse,
+        strict=not skips,
         from_node=options.node,
         consistency=options.consistency,
         after=options.after,

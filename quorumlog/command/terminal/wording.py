@@ -59,8 +59,9 @@ def use_parameters(parameters: Sequence[click.Parameter]) -> None:
 
 def message_of(error: QuorumlogError) -> str:
     """Return an error's message. If it starts with a Python parameter's name, use the CLI option instead."""
-    found = _NAME.match(error.message)  # by text: it only rewords the message
-    return error.message if found is None else f"{_option_for(found[1])}: {error.message[found.end() :]}"
+    message = error.message.replace('pass consistency="committed"', "use --consistency committed")
+    found = _NAME.match(message)  # by text: it only rewords the message
+    return message if found is None else f"{_option_for(found[1])}: {message[found.end() :]}"
 
 
 def _option_for(argument: str) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import urllib.error
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -11,7 +12,7 @@ from quorumlog.client import Client, NotCaughtUp, OutcomeUnknown, Timeout
 from quorumlog.client.connection import silence
 from quorumlog.proto.token import raft_index_in
 from quorumlog.testing.cluster import LocalCluster
-from tests.support.waiting import eventually
+from tests.support.waiting import UNIT_S, eventually
 
 WARNING = "reads may be stale"
 
@@ -110,9 +111,84 @@ def test_without_a_majority_reads_continue_with_a_warning(cluster, topic, follow
     client = cluster.client()
     for other in set(cluster.node_ids) - {follower}:
         getattr(cluster, fault)(other)
-    assert values(client, topic) == [b"old"]
+    with client.consumer(topic) as consumer:
+        assert consumer.getone().value == b"old"
     client.close()  # waits for its log records
     assert caplog.text.count(WARNING) == 1
+
+
+def last_in_table(client, topic, **options):
+    with client.table(topic, **options) as table:
+        return table.get(b"k")
+
+
+def last_of_key(client, topic, **options):
+    with client.consumer(topic, key=b"k", end="latest", **options) as consumer:
+        return list(consumer)[-1].value
+
+
+def consumed_end(client, topic, **options):
+    with client.consumer(topic, **options) as consumer:
+        return consumer.end_offsets()[topic, 0] == 2 and b"last"
+
+
+# Each returns the value of the topic's second and last record.
+FINAL_READS = {
+    "read_last": lambda client, topic, **options: client.read_last(topic, b"k", **options).value,
+    "read_key": lambda client, topic, **options: client.read_key(topic, b"k", **options).records[-1].value,
+    "read_many": lambda client, topic, **options: client.read_many(topic, 1, 1, **options).records[-1].value,
+    "to the end": lambda client, topic, **options: values(client, topic, **options)[-1],
+    "reverse": lambda client, topic, **options: values(client, topic, reverse=True, **options)[0],
+    "key": last_of_key,
+    "end_offsets of a consumer": consumed_end,
+    "end_offsets": lambda client, topic, **options: (
+        client.end_offsets(topic, **options) == {0: 2} and b"last"
+    ),
+    "table": last_in_table,
+}
+
+
+@pytest.mark.parametrize("fault", ["no majority", "from_node"])
+@pytest.mark.parametrize("fast_wire", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_a_stale_node_gives_no_result_that_looks_final(cluster, topic, follower, fault, fast_wire):
+    def check(name):
+        with pytest.raises(NotCaughtUp, match='consistency="committed"'):
+            FINAL_READS[name](client, topic, **options)
+        assert FINAL_READS[name](client, topic, consistency="committed", **options) == b"last"
+
+    cluster.client().append(topic, b"last", key=b"k")
+    cluster.wait_caught_up()
+    options = {"from_node": follower} if fault == "from_node" else {}
+    names = [name for name in FINAL_READS if not options or name not in ("table", "end_offsets")]
+    timeout_ms = int(5_000 * UNIT_S)
+    with Client(cluster.servers, request_timeout_ms=timeout_ms, fast_wire=fast_wire) as client:
+        if options:
+            cluster.isolate(follower)
+        for other in () if options else set(cluster.node_ids) - {follower}:
+            cluster.kill(other)
+        wait_stale(cluster, follower)
+        with ThreadPoolExecutor(len(names)) as threads:
+            list(threads.map(check, names))
+        assert client.read_many(topic, 0, 1, **options).records[0].value == b"old"
+        for key in ({}, {"key": b"k"}):
+            with client.consumer(topic, start=-1, **key, **options) as following:
+                assert following.getone().value == b"last"
+
+
+@pytest.mark.parametrize("fast_wire", [True, False])
+def test_a_page_has_caught_up_only_if_the_leader_says_so(cluster, topic, follower, fast_wire):
+    writer = cluster.client()
+    with Client(cluster.servers, fast_wire=fast_wire) as reader:
+        cursor = reader.read_key(topic, b"k", from_node=follower).cursor
+        for count in (1, 2, 100) * 5:
+            before = writer.append(topic, b"before").offset
+            reader.end_offsets(topic)
+            written = writer.append(topic, b"x").offset
+            assert reader.read_many(topic, before, count, from_node=follower).end_offset > written
+            written = writer.append(topic, b"x", key=b"k").offset
+            page = reader.read_key(topic, b"k", cursor=cursor, from_node=follower)
+            assert ([each.offset for each in page], page.caught_up) == ([written], True)
+            cursor = page.cursor
 
 
 @pytest.mark.long

@@ -141,7 +141,15 @@ class Member:
                 if index == stop:
                     break
                 self._got(record)
-            await self.read()
+            if stop < len(records) and self._random.random() < 0.5:
+                await self.consumer.redeliver()
+                await self.read()
+                return
+            try:
+                await self.read()
+            except errors.UncommittedRecords:
+                assert stop < len(records), "the loop has ended by itself"
+                await self.read()
 
     async def leave(self):
         if self._ledger.commit == "after":  # its last records count as processed only after this

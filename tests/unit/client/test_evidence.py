@@ -10,7 +10,7 @@ from itertools import islice
 import pytest
 
 import quorumlog
-from quorumlog.client import GroupFenced, SqlOffsets
+from quorumlog.client import GroupFenced, SqlOffsets, UncommittedRecords
 from quorumlog.client.consumer.group import membership
 from tests.support.waiting import UNIT_S, eventually
 
@@ -64,6 +64,10 @@ def four(consumer):
     return consumer.getmany(WAIT_MS, 4)
 
 
+def zipped(records):
+    return list(zip(range(len(records)), records, strict=False))
+
+
 def commit_a_batch(consumer):
     list(four(consumer))
     consumer.commit()
@@ -94,7 +98,13 @@ READS = {
     "batch left half-way": (lambda consumer: any(each.offset == 1 for each in four(consumer)), 0),
     "batch indexed in full": (lambda consumer: consumer.getmany(WAIT_MS, 1)[0], 0),
     "columns copied": (lambda consumer: list(consumer.getbatch().values), 0),
+    "first batch zipped": (lambda consumer: zipped(four(consumer)), 0),
+    "second batch left at its last": (lambda consumer: (four(consumer), zipped(four(consumer))), 4),
+    "batch copied and searched": (lambda consumer: find(own := four(consumer), list(own)[1]), 0),
+    "batch given back": (lambda consumer: (list(four(consumer)), consumer.redeliver()), 0),
 }
+# The ways that have looped over their whole last batch.
+WHOLE = {way for way in READS if "copied" in way or "zipped" in way}
 
 
 @pytest.mark.slow
@@ -103,7 +113,9 @@ def test_no_ending_commits_the_last_delivery(log, way):
     read, expected = READS[way]
     found = []
     for ending in ("with", "close", "exception", "finally"):
-        with contextlib.suppress(Failure):
+        is_told = ending == "with" and way in WHOLE
+        told = pytest.raises(UncommittedRecords, match=r"last batch .* commit\(\) .* redeliver\(\)")
+        with told if is_told else contextlib.suppress(Failure):
             consumer = log.consumer("in", group=ending)
             if ending in ("with", "exception"):
                 with consumer:
@@ -130,6 +142,21 @@ def test_the_end_of_the_client_is_the_end_of_its_consumers(log, tmp_path, ending
         assert committed(again) == 3
 
 
+@pytest.mark.parametrize("reader", ["consumer", "processor"])
+@pytest.mark.parametrize("ending", ["with", "close"])
+def test_the_end_of_the_client_reports_an_uncommitted_batch(log, tmp_path, caplog, reader, ending):
+    own = getattr(log, reader)("in", group="g")
+    list(four(own) if reader == "consumer" else own.next_batch())
+    if ending == "with":
+        with pytest.raises(UncommittedRecords, match="in/0 from offset 0"):
+            log.__exit__(None, None, None)
+    else:
+        log.close()
+        eventually(lambda: "the last batch was not committed" in caplog.text, "it warns")
+    with quorumlog.open(tmp_path / "log") as again:
+        assert committed(again) == 0
+
+
 @pytest.mark.parametrize("ending", ["with", "close", "client"])
 @pytest.mark.parametrize(("way", "expected"), [("loop", 3), ("one", 0), ("a batch", 0), ("cancelled", 3)])
 async def test_the_asynchronous_consumer_has_the_same_rules(alog, tmp_path, way, ending, expected):
@@ -151,7 +178,10 @@ async def test_the_asynchronous_consumer_has_the_same_rules(alog, tmp_path, way,
     else:
         list(await consumer.getmany(WAIT_MS, 4))
 
-    if ending == "with":
+    if ending == "with" and way == "a batch":
+        with pytest.raises(UncommittedRecords):
+            await consumer.__aexit__(None, None, None)
+    elif ending == "with":
         await consumer.__aexit__(None, None, None)
     elif ending == "close":
         await consumer.close()
@@ -163,13 +193,75 @@ async def test_the_asynchronous_consumer_has_the_same_rules(alog, tmp_path, way,
 # A program that leaves a loop, and reads on.
 
 
-def test_a_new_loop_begins_with_the_record_that_the_last_one_was_left_at(log, caplog):
+def told(remedy="redeliver"):
+    return pytest.raises(UncommittedRecords, match=rf"a loop was left .* commit\(\) .* {remedy}\(\)")
+
+
+def choose(reader, choice, read, remedy="redeliver"):
+    """Make a choice after a left loop, before or after the error of the next read."""
+    if choice.startswith("catch"):
+        with told(remedy):
+            read(reader)
+    if choice != "catch":
+        getattr(reader, "commit" if choice.endswith("commit") else remedy)()
+
+
+CHOICES = ["catch", "commit", "redeliver", "catch, commit", "catch, redeliver"]
+NEXT_READS = {
+    "loop": lambda consumer: next(iter(consumer)).offset,
+    "next": lambda consumer: next(consumer).offset,
+    "getone": lambda consumer: consumer.getone().offset,
+    "getmany": lambda consumer: four(consumer)[0].offset,
+    "getbatch": lambda consumer: consumer.getbatch().offsets[0],
+    "batches": lambda consumer: next(consumer.batches()).offsets[0],
+}
+
+
+@pytest.mark.parametrize(
+    ("choice", "read"), [*(("catch", read) for read in NEXT_READS), *((each, "loop") for each in CHOICES[1:])]
+)
+def test_after_a_left_loop_the_program_chooses(log, choice, read):
     with log.consumer("in", group="g") as consumer:
         loop_to_offset_3(consumer)
+        choose(consumer, choice, NEXT_READS[read])
+        assert NEXT_READS[read](consumer) == (4 if choice.endswith("commit") else 3)
+
+
+def test_chunks_that_are_committed_come_once(log):
+    with log.consumer("in", group="g") as consumer:
+        seen = []
+        for _ in range(3):
+            seen += [record.offset for record in islice(consumer, 3)]
+            consumer.commit()
+    assert seen == list(range(9))
+
+
+def test_a_read_inside_a_loop_does_not_leave_it(log):
+    seen = []
+    with log.consumer("in", group="g") as consumer:
+        for record in consumer:
+            seen += [record.offset, *(each.offset for each in consumer.getmany(WAIT_MS, 1))]
+            if len(seen) == COUNT:
+                consumer.commit()
+                break
+    assert seen == list(range(COUNT))
+
+
+def test_a_loop_that_the_consumers_own_error_has_ended_leaves_nothing_in_doubt(log):
+    def picky(value):
+        return 1 / (int(value) - 2)
+
+    with log.consumer("in", group="g", value_deserializer=picky) as consumer:
+        with pytest.raises(quorumlog.DeserializationFailed):
+            list(consumer)
         assert next(iter(consumer)).offset == 3
-        consumer.commit()
-        assert next(iter(consumer)).offset == 4
-    assert caplog.text.count("in/0 is redelivered from offset 3") == 1
+
+
+def test_a_seek_settles_a_left_loop(log):
+    with log.consumer("in", group="g") as consumer:
+        loop_to_offset_3(consumer)
+        consumer.seek("in", 0, 1)
+        assert next(iter(consumer)).offset == 1
 
 
 def test_slices_of_one_iterator_are_one_loop(log):
@@ -178,14 +270,32 @@ def test_slices_of_one_iterator_are_one_loop(log):
         assert [record.offset for _ in range(3) for record in islice(records, 2)] == list(range(6))
 
 
-async def test_a_new_asynchronous_loop_does_the_same(alog):
+@pytest.mark.parametrize("loop", ["records", "batches"])
+@pytest.mark.parametrize("read", ["loop", "getone", "getmany"])
+@pytest.mark.parametrize("choice", ["catch", "commit", "redeliver"])
+async def test_an_asynchronous_program_chooses_too(alog, loop, read, choice):
+    async def next_offset():
+        if read == "getmany":
+            return (await consumer.getmany(WAIT_MS))[0].offset
+        return (await (consumer.getone() if read == "getone" else anext(aiter(consumer)))).offset
+
+    await alog.append("in", b"more")
     async with alog.consumer("in", group="g") as consumer:
-        assert [(await anext(aiter(consumer))).offset for _ in range(2)] == [0, 0]
+        async for _ in consumer if loop == "records" else consumer.batches():
+            break
+        if choice == "catch":
+            with told():
+                await next_offset()
+        else:
+            await getattr(consumer, choice)()
+        assert await next_offset() == (0 if choice != "commit" else 1 if loop == "records" else COUNT)
 
 
 def test_a_new_loop_over_batches_begins_with_the_last_batch(log):
     with log.consumer("in", group="g") as consumer:
-        assert [next(consumer.batches()).offsets[0] for _ in range(2)] == [0, 0]
+        list(next(consumer.batches()).values)
+        choose(consumer, "catch", NEXT_READS["batches"])
+        assert next(consumer.batches()).offsets[0] == 0
 
 
 def find(items, wanted):
@@ -196,6 +306,7 @@ def find(items, wanted):
 PASSES = {
     "left half-way": ("getmany", lambda records: find(records, records[2]), 2),
     "left at its last": ("getmany", lambda records: find(records, records[9]), 9),
+    "zipped second": ("getmany", zipped, 9),
     "left after a scan": ("getmany", lambda records: find(records, list(records)[2]), 2),
     "left in reverse": ("getmany", lambda records: next(reversed(records)), 0),
     "left after a sort": ("getmany", lambda records: find(records.reverse() or records, records[5]), 0),
@@ -216,17 +327,20 @@ def test_the_rest_of_a_batch_whose_loop_was_left_is_redelivered(log, way):
     with log.consumer("in", group="g") as consumer:
         handle(getattr(consumer, method)(WAIT_MS))
         log.append("in", b"more")
+        if expected < COUNT:
+            choose(consumer, "catch", four)
         assert consumer.getmany(WAIT_MS)[0].offset == expected
     assert committed(log) == expected
 
 
 @pytest.mark.parametrize(
-    "read", [lambda own: own.getone(), lambda own: four(own)[0], lambda own: next(iter(own))]
+    "read", [lambda own: own.getone(), lambda own: four(own)[0], lambda own: next(iter(own)), next]
 )
 def test_records_that_were_decoded_ahead_do_not_overtake_that_rest(log, read):
     with log.consumer("in", group="g") as consumer:
         consumer.getone()
         assert any(each.offset == 2 for each in four(consumer))
+        choose(consumer, "catch", read)
         assert read(consumer).offset == 2
 
 
@@ -241,8 +355,10 @@ async def test_every_partition_of_a_batch_that_was_left_is_redelivered(alog):
             for record in await consumer.getmany(WAIT_MS):
                 if record.value not in failed:
                     failed.add(record.value)
+                    await consumer.redeliver()
                     break
                 done.append(int(record.value))
+        await consumer.commit()
     assert sorted(done) == list(range(12))
 
 
@@ -256,6 +372,8 @@ def test_a_new_loop_resumes_at_the_offset_in_the_database(log, tmp_path, is_save
     ):
         offsets.save(database, next(iter(consumer)))
         database.commit() if is_saved else database.rollback()
+        if not is_saved:
+            choose(consumer, "catch", NEXT_READS["loop"])
         assert next(iter(consumer)).offset == expected
 
 
@@ -300,7 +418,11 @@ def results(log):
     ("stop_at", "commits", "expected"), [(None, True, 8), (None, False, 4), (6, False, 4)]
 )
 def test_a_step_that_is_left_commits_neither_offsets_nor_results(log, stop_at, commits, expected):
-    with log.processor("in", group="g", max_records=4) as processor:
+    is_whole = stop_at is None and not commits
+    with (
+        pytest.raises(UncommittedRecords, match=r"drop\(\)") if is_whole else contextlib.nullcontext(),
+        log.processor("in", group="g", max_records=4) as processor,
+    ):
         for number, batch in enumerate(processor):
             copy(batch, stop_at)
             if number == 1:
@@ -310,11 +432,24 @@ def test_a_step_that_is_left_commits_neither_offsets_nor_results(log, stop_at, c
     assert (committed(log), results(log)) == (expected, list(range(expected)))
 
 
-def test_a_step_whose_inner_loop_is_left_is_repeated(log):
-    with log.processor("in", group="g", idle_ms=50) as processor:
-        for number, batch in enumerate(processor):
-            copy(batch, stop_at=6 if number == 0 else None)
-    assert results(log) == list(range(COUNT))
+@pytest.mark.parametrize("left", ["inner", "outer"])
+@pytest.mark.parametrize("choice", CHOICES)
+def test_after_a_left_loop_a_processor_has_each_result_once(log, left, choice):
+    with log.processor("in", group="g", max_records=4, idle_ms=50) as processor:
+        if left == "inner":
+            batch = processor.next_batch()
+            for _, record in zipped(batch):
+                batch.send("out", record.value)
+        else:
+            for batch in processor:
+                copy(batch)
+                break
+        choose(processor, choice, lambda own: own.next_batch(), "drop")
+        batches = []
+        for batch in processor:
+            batches.append(batch[0].offset)
+            copy(batch)
+    assert (batches[0], results(log)) == (4 if choice.endswith("commit") else 0, list(range(COUNT)))
 
 
 async def test_a_loop_that_starts_again_gets_the_unfinished_step_again(alog):
@@ -322,6 +457,8 @@ async def test_a_loop_that_starts_again_gets_the_unfinished_step_again(alog):
         async for batch in processor:
             copy(batch, stop_at=2)
             break
+        with told("drop"):
+            await anext(aiter(processor))
         async for batch in processor:
             copy(batch)
             if batch[-1].offset == COUNT - 1:

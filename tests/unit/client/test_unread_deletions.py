@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import sqlite3
 import stat
+from functools import partial
 
 import pytest
 
@@ -58,6 +59,7 @@ def test_a_group_raises_once_for_deleted_records_and_then_continues(log, commit,
             consumer.close()
             consumer = stack.enter_context(log.consumer("t", group="g", commit=commit))
         assert offsets(consumer.getmany(WAIT_MS)) == [8, 9]
+        consumer.commit()
 
 
 def test_a_member_that_never_reads_leaves_the_error_to_the_next(log):
@@ -70,24 +72,48 @@ def test_a_member_that_never_reads_leaves_the_error_to_the_next(log):
         consumer.getone()
 
 
-async def test_a_running_member_raises_for_each_partition(tmp_path):
+@pytest.mark.parametrize("reader", ["consumer", "process"])
+def test_one_trim_raises_one_error_with_the_gaps_of_all_partitions(log, reader):
+    def run():
+        if reader == "process":
+            log.process("wide", group="g", handler=lambda record, _: seen.append(record), idle_ms=1)
+            return
+        with log.consumer("wide", group="g") as consumer:
+            while len({each.partition for each in seen} - {0}) < 12:
+                seen.append(consumer.getone())
+
+    seen = []
+    log.create_topic("wide", partitions=13)
+    for partition in range(13):
+        write(log, 4 if partition else 2, "wide", partition)
+    log.commit_offsets("g", {("wide", partition): 1 for partition in range(13)})
+    log.trim_topic("wide", -1)
+    with pytest.raises(OffsetOutOfRange, match="2 more partitions") as raised:
+        run()
+    assert sorted(raised.value.gaps) == [(("wide", partition), 1, 3) for partition in range(1, 13)]
+    assert raised.value.gaps[0][0].partition == int(raised.value.metadata["partition"])
+    run()
+    assert {each.offset for each in seen if each.partition} == {3}
+
+
+async def test_a_running_member_delivers_what_it_has_buffered_and_then_raises_once(tmp_path):
     async with quorumlog.open_async(tmp_path / "log") as log:
-        await log.create_topic("t", partitions=2)
-        await log.append("t", b"x", partition=0)
-        async with log.consumer("t", group="g") as consumer:
-            await consumer.getone()
-            await consumer.pause()
-            for partition in (0, 0, 1, 1):
-                await log.append("t", b"x", partition=partition)
+        await log.create_topic("t", partitions=4)
+        for number in range(200):
+            await log.append("t", b"x" * 1000, partition=number % 4)
+        small = {"max_buffered_bytes": 20_000, "max_fetch_bytes": 5_000}
+        async with log.consumer("t", group="g", **small) as consumer:
+            seen, raised = [await consumer.getone()], []
             await log.trim_topic("t", -1)
-            await consumer.resume()
-            seen = []
-            while len(seen) < 4:
+            while sum(each.offset == 49 for each in seen) < 4:
                 try:
-                    seen.append((await consumer.getone())[1:3])
+                    seen.append(await consumer.getone())
                 except OffsetOutOfRange as error:
-                    seen.append((int(error.metadata["partition"]), "error"))
-    assert sorted(seen, key=lambda each: each[0]) == [(0, "error"), (0, 2), (1, "error"), (1, 1)]
+                    raised.append(error)
+    (error,) = raised
+    missing = [(own.partition, offset) for own, first, after in error.gaps for offset in range(first, after)]
+    everything = [(partition, offset) for partition in range(4) for offset in range(50)]
+    assert sorted([each[1:3] for each in seen] + missing) == everything
 
 
 def test_offsets_in_a_database_do_not_repeat_the_error(log, tmp_path):
@@ -279,6 +305,65 @@ def test_offsets_in_a_database_pass_a_tombstone_that_was_removed_before_the_grou
         )
     log.append("users", b"admin", key=b"joe")
     assert keys(log, 1, group="g", offsets=store) == [b"joe"]
+
+
+def pages_by_offset(log, offset, **options):
+    found = []
+    while page := log.read_many("users", offset, 1, **options):
+        found, offset = found + page.records, page.next_offset
+    return found
+
+
+def pages_by_cursor(log, cursor, **options):
+    found, page = [], None
+    while page is None or not page.caught_up:
+        page = log.read_key("users", b"bob", count=1, cursor=cursor, **options)
+        found, cursor = found + page.records, page.cursor
+    return found
+
+
+def following(log, cursor, **options):
+    with log.consumer("users", key=b"bob", cursor=cursor, **options) as consumer:
+        return [consumer.getone()]
+
+
+def scanned(log, start, **options):
+    return log.scan("users", start=start, **options).to_table()["key"].to_pylist()
+
+
+@pytest.mark.slow
+def test_every_reader_that_resumes_behind_a_removed_tombstone_is_told(compacted):
+    log = compacted
+    cursor = log.read_key("users", b"bob").cursor
+    offset = log.read_many("users", 0, 1).next_offset
+    delete_for_good(log, b"ada")
+    log.append("users", b"guest", key=b"bob")
+    for read, position in [
+        (pages_by_offset, offset),
+        (partial(pages_by_offset, from_node="leader"), offset),  # by a request
+        (pages_by_cursor, cursor),
+        (following, cursor),
+        (partial(following, end="latest"), cursor),
+        (scanned, {0: 3}),
+    ]:
+        with pytest.raises(DeletesMissed) as raised:
+            read(log, position)
+        assert "strict=False" in raised.value.hint
+        assert read(log, position, strict=False)
+
+
+@pytest.mark.slow
+def test_no_reader_that_pages_from_the_start_is_told_of_an_earlier_tombstone(compacted):
+    log = compacted
+    delete_for_good(log, b"ada")
+    for from_node in (None, "leader"):
+        assert [each.key for each in pages_by_offset(log, 0, from_node=from_node)] == [b"bob", b"eve"]
+    assert log.read("users", 2).key == b"eve"
+    assert scanned(log, "earliest") == scanned(log, 0) == [b"bob", b"eve"]
+    log.append("users", b"guest", key=b"bob")
+    assert pages_by_cursor(log, None)[-1].value == b"guest"
+    assert following(log, None)
+    assert log.read_key("users", b"bob", reverse=True).records[0].value == b"guest"
 
 
 def copy(source, directory, **plan):

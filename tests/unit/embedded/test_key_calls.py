@@ -13,9 +13,11 @@ import pytest
 
 import quorumlog
 from quorumlog import GuardFailed, InvalidRequest, ProducerRecord, UnknownOption, WrongType
-from quorumlog.client.reads import key_source, paging
+from quorumlog.client.reads import key_paging, key_source, paging
+from quorumlog.client.reads.reader import Reader
 from quorumlog.client.transaction.transaction import APPENDS_MAX
 from quorumlog.node.keys.topic_index import TopicIndex
+from quorumlog.node.service.records import pager
 from tests.support.interruptions import Interruption, interrupted
 from tests.support.waiting import UNIT_S, eventually, until
 
@@ -438,3 +440,31 @@ def test_a_forked_child_gets_none_of_its_parent_s_records(blocking):
                 os._exit(1)
         assert os.waitpid(pid, 0)[1] == 0
         assert numbers(consumer) == [0, 1, 2]
+
+
+async def test_without_a_count_a_key_is_read_whole_or_not_at_all(log, monkeypatch):
+    monkeypatch.setattr(paging, "PAGE_BYTES", 1)
+    async with log.producer() as producer:
+        await producer.send_records("t", [ProducerRecord(b"%d" % number, KEY) for number in range(10_001)])
+    for reverse in (False, True):
+        whole = await log.read_key("t", KEY, reverse=reverse)
+        assert (sorted(numbers(whole)), whole.caught_up) == (list(range(10_001)), True)
+    monkeypatch.setattr(key_paging, "WHOLE_KEY_BYTES", 1 << 20)
+    with pytest.raises(quorumlog.ResultTooLarge, match=r"`count` .* `cursor`.* consumer\(key="):
+        await log.read_key("t", KEY)
+    assert len(await log.read_key("t", KEY, count=10_000)) == 10_000
+
+
+async def test_an_error_after_the_first_records_ends_a_page_but_fails_a_whole_read(log, monkeypatch):
+    async def fail_later(self, read, deadline):
+        if read.records:
+            raise quorumlog.DataDamaged("a batch is corrupt")
+        return await request(self, read, deadline)
+
+    request = Reader._request
+    await write(log, range(3))
+    monkeypatch.setattr(pager, "RECORDS_MAX", 2)
+    monkeypatch.setattr(Reader, "_request", fail_later)
+    assert not (await log.read_key("t", KEY, count=10)).caught_up
+    with pytest.raises(quorumlog.DataDamaged):
+        await log.read_key("t", KEY)

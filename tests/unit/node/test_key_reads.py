@@ -424,3 +424,12 @@ async def test_a_wait_that_ends_while_the_watch_lags_skips_nothing_unscanned(nod
         watch.wake(follower, has_news=False)
         assert list(follower.offsets.values()) == [1, 0, 0]
     assert values((await polling).records) == [b"1"]
+
+
+@pytest.mark.parametrize("offset", [0, 1])
+async def test_an_offset_with_a_key_names_a_partition_or_all_of_them(node, offset):
+    """A response for all partitions has no `next_offset`, so a reader by offset would repeat one page."""
+    await append(node, 0, mine(b"0"), mine(b"1"))
+    assert await reason_of(consume(node, offset=offset)) == "BAD_REQUEST"
+    assert (await consume(node, offset=offset, partition=0)).next_offset == 2
+    assert (await consume(node, offset=0, all_partitions=True)).caught_up

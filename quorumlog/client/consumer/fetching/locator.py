@@ -79,7 +79,8 @@ class Locator:
         for topic in dict.fromkeys(partition.topic for partition in wanted):
             asked = {each: where for each, where in wanted.items() if each.topic == topic}
             places = [(each.partition, where) for each, where in asked.items()]
-            offsets, _ = await self._look_up(topic, places, deadline)
+            is_final = any(where != EARLIEST for _, where in places)
+            offsets, _ = await self._look_up(topic, places, deadline, is_final=is_final)
             found |= dict(zip(asked, offsets, strict=True))
         return {partition: found[partition] for partition in wanted}
 
@@ -90,6 +91,15 @@ class Locator:
         if self._options.consistency == "linearizable":
             return {"consistency": CONSISTENCIES["linearizable"], "after": after}
         return {"consistency": CONSISTENCIES["session" if after else "committed"], "after": after}
+
+    @property
+    def _is_range_final(self) -> bool:
+        """Whether the consumer stops, and its records depend on where the replica's partitions end now."""
+        end = self._options.end
+        if end is None or self._options.reverse:
+            return self._options.reverse
+        is_end_fixed = isinstance(end, Mapping) or parse_start(end, name="end").offset is not None
+        return not (is_end_fixed and (self._start.offset is not None or self._start == EARLIEST))
 
     async def _bounds(
         self, topics: Collection[str], deadline: Deadline
@@ -107,7 +117,13 @@ class Locator:
             fields = {"after": [self._connection.session, known]}
         request = service_pb2.ListOffsetsRequest(topic=next(iter(topics)), bounds_of=topics, **fields)
         try:
-            response = await self._connection.call(request, node=node, deadline=deadline, suggesting=False)
+            response = await self._connection.call(
+                request,
+                node=node,
+                deadline=deadline,
+                suggesting=False,
+                needs_current=self._is_range_final and not is_committed,
+            )
         except errors.UnknownTopic:  # the node may only lag, so the topics' descriptions decide
             return {}, NO_TOKEN
         token = Token(response.token)
@@ -185,7 +201,7 @@ class Locator:
         wanted += [(number, end) for number, end in zip(numbers, each_end, strict=True) if end is not None]
         if self._options.reverse or self._start.offset is None:
             wanted += [(number, LATEST) for number in numbers]
-        offsets, token = await self._look_up(topic, wanted, deadline, topic_id)
+        offsets, token = await self._look_up(topic, wanted, deadline, topic_id, is_final=self._is_range_final)
         found = iter(offsets)
         firsts = [next(found) for _ in numbers]
         lasts = [None if end is None else next(found) for end in each_end]
@@ -211,14 +227,22 @@ class Locator:
         return None if offset is None else StartAt(offset=offset)
 
     async def _look_up(
-        self, topic: str, wanted: Sequence[tuple[int, StartAt]], deadline: Deadline, topic_id: int = 0
+        self,
+        topic: str,
+        wanted: Sequence[tuple[int, StartAt]],
+        deadline: Deadline,
+        topic_id: int = 0,
+        *,
+        is_final: bool = False,
     ) -> tuple[list[int], Token]:
         """Resolve positions to offsets; also return the replica's session token. Raises TopicReplaced."""
         committed = self._options.consistency == "committed"  # whatever the replica has, also of the topic
         described_at = NO_TOKEN if committed else self._connection.topics.described_at(topic)
         node = await self._replicas.node(deadline)
         fields = {**self.freshness(described_at), "topic_id": topic_id}
-        offsets, token = await look_up(self._connection, topic, wanted, fields, node, deadline)
+        offsets, token = await look_up(
+            self._connection, topic, wanted, fields, node, deadline, needs_current=is_final and not committed
+        )
         return offsets, token.merged(described_at)
 
 

@@ -19,8 +19,8 @@ from quorumlog.client.base.retries import Backoff, Retry
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer import history
-from quorumlog.client.consumer.evidence import warn_of_left_loop
 from quorumlog.client.consumer.group.claims import DetailedClaim, RowsMissing, choose_first_offsets
+from quorumlog.client.consumer.group.gaps import Gap, GapSearch, gaps_error
 from quorumlog.client.consumer.group.offset_notes import OffsetNotes, metadata_of
 from quorumlog.client.consumer.group.options import Claim, GroupOptions, OffsetStore, OnPartitions
 from quorumlog.client.consumer.group.reading import GroupReading
@@ -73,8 +73,7 @@ class MemberPartitions:
         # Lost assignments with records that the user did not commit, and the offsets that would cover those.
         self._abandoned: dict[_Key, tuple[TopicPartition, range]] = {}
         self._skipped: dict[TopicPartition, range] = {}  # see OffsetNotes; only with an offset store
-        self._maybe_saved: set[TopicPartition] = set()  # rewound, maybe to before the offset store's offset
-        self._redelivered: dict[TopicPartition, int] = {}  # as of the last warning
+        self._gap_search = GapSearch(connection, reading)
         self._outcome: Callable[[], Awaitable[bool]] | None = None  # of a transaction: see failed()
         self._calling = asyncio.Lock()  # one callback at a time
         self._committing = asyncio.Lock()  # an older commit that is tried again must not undo a newer one
@@ -411,74 +410,79 @@ class MemberPartitions:
         topics = list(dict.fromkeys(partition.topic for partition in offsets))
         return tracing.settling("commit", topics, self.options.group, alone=alone)
 
-    async def on_seek(self, partition: TopicPartition, before: int) -> None:
-        """Commit the new position after a seek. If that fails, seek back to the offset `before` and raise."""
-        assignment = self._assignments.get(partition)
-        self._reading.moved(partition)
-        if assignment is not None:
+    async def on_seek(self, before: Mapping[TopicPartition, int]) -> None:
+        """Commit the new positions after a seek. If that fails, seek back to `before` and raise."""
+        assignments = {each: self._assignments[each] for each in before if each in self._assignments}
+        for partition in before:
+            self._reading.moved(partition)
+        for assignment in assignments.values():
             self._landed.pop((assignment.topic_id, assignment.partition), None)
         try:
-            await self.commit({partition: self._reading.position(partition)})
+            await self.commit({partition: self._reading.position(partition) for partition in before})
         except BaseException:
-            if self._assignments.get(partition) is assignment:
-                self._reading.rewind(partition, before)
+            for partition in _kept(assignments, self._assignments):
+                self._reading.rewind(partition, before[partition])
             raise
 
-    async def skip_gap(self, partition: TopicPartition, error: errors.OffsetOutOfRange) -> None:
-        """Move the group past records that were deleted before it read them, and raise an error for them.
+    async def skip_gaps(self, met: Mapping[TopicPartition, errors.OffsetOutOfRange]) -> bool:
+        """Move the group past all records that were deleted before it read them, and raise an error for them.
 
-        The commit comes first, so that a program that the error ends does not get it again. If the partition
-        has been reassigned, this returns, and the next owner gets the error.
+        `met` has the fetch errors so far. The commit comes first, so that a program that the error ends does
+        not get it again. Returns False if other records must be delivered first, and True if the partitions
+        have changed meanwhile, so that the caller must look again.
         """
-        first, after = self._reading.position(partition), error.earliest
+        cause = next(iter(met.values()))
+        if not self._gap_search.knows(cause):
+            await self._gap_search.look_up(cause, {partition.topic for partition in self._read})
+            return True
+        topic_ids = {each: self._assignments[each].topic_id for each in self._read}
+        if not (gaps := self._gap_search.gaps(met, topic_ids)):
+            return False
         # Unlike trimmed records, lost ones can follow records that still exist and are not processed yet.
-        is_ahead = self._committed[partition] not in self._reading.equivalents(partition, first)
-        self.options.report_gap(partition, first, after)  # the error is lost if the read is cancelled
-        self._reading.rewind(partition, after)
-        if self.options.offsets is not None:
-            self._skipped[partition] = range(first, after)
-        if not (error.is_lost and is_ahead and self.options.commit == "manual"):
-            try:
-                await self.on_seek(partition, first)
-            except BaseException as failure:
+        is_careful = cause.is_lost and self.options.commit == "manual"
+        before = {gap.partition: gap.first for gap in gaps if not (is_careful and self._is_ahead(gap))}
+        for gap in gaps:
+            self.options.report_gap(*gap)  # the error is lost if the read is cancelled
+            self._reading.rewind(gap.partition, gap.after)
+            if self.options.offsets is not None:
+                self._skipped[gap.partition] = range(gap.first, gap.after)
+        try:
+            await self.on_seek(before)
+        except BaseException as failure:
+            for partition in before:
                 self._skipped.pop(partition, None)
-                if isinstance(failure, errors.GroupFenced):
-                    return
+            if not isinstance(failure, errors.GroupFenced):
                 raise
-        raise (errors.RecordLost if error.is_lost else errors.RecordTrimmed)(
-            self.options.describe_gap(partition, first, after),
-            metadata={**error.metadata, "topic": partition.topic, "first": str(first)},
-            hint="the group now continues after them; to skip such records without an error, pass on_gap",
-        )
+            for gap in [each for each in gaps if each.partition not in before]:
+                self._reading.rewind(gap.partition, gap.first)
+            return True  # the next owner gets the error for a partition that has been reassigned
+        raise gaps_error(self.options, gaps, cause)
+
+    def _is_ahead(self, gap: Gap) -> bool:
+        return self._committed[gap.partition] not in self._reading.equivalents(gap.partition, gap.first)
+
+    def uncommitted(self, first: int = 0) -> dict[TopicPartition, int]:
+        """Return each partition's first uncommitted offset among the records in flight from index `first`."""
+        return {each: at for each, at in self._reading.uncommitted(first).items() if self._is_read(each)}
 
     def redeliver(self, first: int) -> None:
-        """Deliver the records in flight again, from index `first` on, because their loop was left."""
-        rewound = self._reading.redeliver(first)
-        if self.options.offsets is not None:
-            self._maybe_saved.update(rewound)
-        else:
-            self._warn_of_redelivery(rewound)
+        """Deliver the uncommitted records in flight again, from index `first` on."""
+        self._reading.redeliver(first)
 
-    def _warn_of_redelivery(self, offsets: dict[TopicPartition, int]) -> None:
-        if offsets and offsets != self._redelivered:  # a program may retry a record many times
-            self._redelivered = offsets
-            partition, offset = next(iter(offsets.items()))
-            warn_of_left_loop(*partition, offset)
-
-    async def _skip_saved(self, store: OffsetStore) -> None:
-        """Move the partitions that redeliver() has rewound past the records that the offset store has."""
-        assignments = {each: self._assignments[each] for each in self._read if each in self._maybe_saved}
+    async def confirm_saved(self, first: int) -> None:
+        """Count the records in flight that the offset store has as committed. Raises whatever it does."""
+        assignments = {each: self._assignments[each] for each in self.uncommitted(first)}
+        if self.options.offsets is None or not assignments:
+            return
+        claims = {each: _claim_of(assignment) for each, assignment in assignments.items()}
         try:
-            stored = await self._stored(store, {each: _claim_of(own) for each, own in assignments.items()})
+            stored = await self._stored(self.options.offsets, claims)
         except errors.GroupFenced:
             self._undone()
         else:
-            unsaved = self.positions_in(_kept(assignments, self._assignments))
-            for partition in [each for each, at in unsaved.items() if at < stored.get(each, 0)]:
-                self._reading.rewind(partition, stored[partition])
-                del unsaved[partition]
-            self._warn_of_redelivery(unsaved)
-        self._maybe_saved.clear()
+            self._reading.confirm(
+                {each: stored[each] for each in _kept(assignments, self._assignments) if each in stored}
+            )
 
     def positions(self) -> dict[TopicPartition, tuple[_Assignment, int]]:
         """Return the positions to rewind to if an at-most-once commit fails; {} in other commit modes."""
@@ -660,8 +664,6 @@ class MemberPartitions:
         If the external offset store has rejected a save, drop the assignment and rejoin the group. If a
         transaction with this consumer's offsets has an unknown outcome, find out whether it committed.
         """
-        if self._maybe_saved and self.options.offsets is not None:
-            await self._skip_saved(self.options.offsets)
         if self._is_undone:
             self._is_undone = False
             self._stream.abort()  # the leader reassigns the partitions, and they are claimed again

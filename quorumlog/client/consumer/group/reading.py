@@ -99,12 +99,16 @@ class GroupReading:
             self._core.seek(self._core.cursors[partition].at(offset))
             self._run_effects()
 
-    def redeliver(self, first: int) -> dict[TopicPartition, int]:
-        """Take back the uncommitted records in flight, from index `first` on. Return the new positions."""
+    def uncommitted(self, first: int) -> dict[TopicPartition, int]:
+        """Return each partition's first uncommitted offset among the records in flight from index `first`."""
         places = _first_offsets(self._core.handover.given, first)
         partitions = [TopicPartition(*place) for place in places if place in self._core.cursors]
         done = self.done(partitions, first)
-        rewound = {each: offset for each, offset in done.items() if offset < self.position(each)}
+        return {each: offset for each, offset in done.items() if offset < self.position(each)}
+
+    def redeliver(self, first: int) -> dict[TopicPartition, int]:
+        """Take back the uncommitted records in flight, from index `first` on. Return the new positions."""
+        rewound = self.uncommitted(first)
         for partition, offset in rewound.items():
             self.rewind(partition, offset)
         self._core.handover.given = None
@@ -155,6 +159,10 @@ class GroupReading:
     def fetched(self, partition: TopicPartition) -> int:
         """Return the offset after the last fetched record."""
         return self._cursor(partition).fetched
+
+    def has_undelivered(self, partition: TopicPartition) -> bool:
+        """Return whether the application has yet to receive records that were fetched for a partition."""
+        return self._core.has_undelivered(self._cursor(partition))
 
     def taken(self, partition: TopicPartition) -> int:
         """Return the offset after the last record that is delivered or ready for the user's thread."""
