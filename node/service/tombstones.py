@@ -22,7 +22,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import DEFAULT_BYTES, Isolation
 from quorumlog.node.requests.call import Call
 from quorumlog.node.service import key_search
-from quorumlog.node.service.appending.append_request import AppendRequest
+from quorumlog.node.service.appending.append_request import BATCH_US, AppendRequest
 from quorumlog.node.service.redaction import ENTRIES_IN_FLIGHT
 from quorumlog.proto import batch, records_pb2, service_pb2
 from quorumlog.proto.deadline import Deadline
@@ -73,7 +73,8 @@ async def append_tombstones(
     writer = call.caller.calling(Method.PRODUCE)
 
     async def append_to(number: int) -> int:
-        header, body = batch.encode_batch([batch.Record(None, key, (), time.time_ns() // 1_000_000)])
+        async with raft_group.conversions.writes.permit(BATCH_US):
+            header, body = batch.encode_batch([batch.Record(None, key, (), time.time_ns() // 1_000_000)])
         tombstone = service_pb2.TopicBatch(
             topic=topic.name, topic_id=topic.topic_id, partition=number, header=header, body=body
         )
