@@ -111,7 +111,7 @@ async def test_a_late_manifest_of_the_same_leader_is_no_sign(tiered, monkeypatch
     if cause == "failed cleaner":
         next(each for each in asyncio.all_tasks() if each.get_name() == "quorumlog cleaner").cancel()
     else:
-        await tiered.log.set_setting("tiering.bucket", "none")
+        await tiered.log.set_setting("tiering.bucket", "none", abandon_objects=True)  # the store hangs
         await until(lambda: tiered.custody is None)
         await tiered.log.set_setting("tiering.bucket", tiered.url)
     await until(lambda: tiered.custody is not first)
