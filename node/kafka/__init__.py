@@ -11,6 +11,7 @@
     call.py          one request, as its handler sees it
     apis.py          the table of API keys: versions, permission and handler of each
     brokers.py       the cluster as Kafka clients see it: brokers, leader, ids
+    referrals.py     which broker a node names as the leader, above all when it knows none
     address_book.py  the other members' Kafka addresses
     fetched_topic.py the partitions of a Fetch, and which of them have changed
     stored_batches.py selects and reads the batches that a Fetch sends as they are

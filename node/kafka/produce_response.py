@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import struct
 from typing import Final
 
@@ -46,17 +47,22 @@ class ProduceResponses:
                     pieces += result[:result_bytes], self._no_error
                     continue
                 code, tags = error["error_code"], self._no_tags
-                if code == ErrorCode.not_leader_or_follower and self._call.version >= 10:
+                if code == ErrorCode.not_leader_or_follower:
                     redirect = redirect or self._call.view
-                    if redirect.leads_partitions:
+                    if self._has_hint(redirect):
                         tags = writer.tags({0: _PAIR.pack(redirect.leader.node_id, redirect.epoch) + tags})
                 pieces.append(_RESULT.pack(number, code, -1, -1, -1)[:result_bytes])
                 if self._call.version >= 8:
                     pieces += self._details(error), tags
             pieces.append(self._no_tags)
-        tags = _endpoint_tags(redirect.leader) if redirect and redirect.leads_partitions else self._no_tags
+        if redirect:
+            self._call.client.referrals.note_refused_write(redirect, asyncio.get_running_loop().time())
+        tags = _endpoint_tags(redirect.leader) if redirect and self._has_hint(redirect) else self._no_tags
         pieces += _INT32.pack(request.throttled_ms), tags
         return b"".join(pieces)
+
+    def _has_hint(self, view: ClusterView) -> bool:
+        return self._call.version >= 10 and not view.is_isolated
 
     def _details(self, error: Fields) -> bytes:
         """Encode the positions of a batch's invalid records, and the error's message."""

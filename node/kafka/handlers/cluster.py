@@ -64,7 +64,7 @@ async def _quorum(call: KafkaCall) -> Fields:
         end = ends.get(name, consensus.commit_index + 1)
         replicas[member.learner].append({"replica_id": member.number, "log_end_offset": end})
     partition = {
-        "leader_id": view.partition_leader_id,
+        "leader_id": view.current_leader_id,
         "leader_epoch": view.epoch,
         "high_watermark": consensus.commit_index + 1,
         "current_voters": replicas[False],

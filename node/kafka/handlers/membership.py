@@ -34,7 +34,7 @@ CLIENT_ID_LENGTH: Final = 100  # longer client ids are truncated
 async def find_coordinator(call: KafkaCall, request: Fields) -> Fields:
     """Return the leader, which coordinates every group and transaction."""
     await call.context.brokers.confirm()
-    kind, found = request.get("key_type", _GROUP), call.view.leader._asdict()
+    kind, found = request.get("key_type", _GROUP), call.coordinator._asdict()
 
     async def find(key: str) -> Fields:
         if kind == _TRANSACTION:

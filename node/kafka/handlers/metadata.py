@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import struct
 from functools import lru_cache
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from quorumlog.node.base.leadership import depends_on_state
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.reserved_topics import is_audit_topic
-from quorumlog.node.kafka.brokers import ClusterView, topic_id_of
+from quorumlog.node.kafka.brokers import NO_LEADER, ClusterView, topic_id_of
 from quorumlog.node.kafka.call import NOT_REQUESTED, KafkaCall
 from quorumlog.node.kafka.codec.errors import PARTITIONS, ErrorCode, KafkaError, failure
 from quorumlog.node.kafka.codec.schema import Fields, fields_of
@@ -28,7 +29,6 @@ _CACHED_PARTITIONS: Final = 32  # larger topics are encoded each time, which bou
 _BROKERS: Final = 1  # an endpoint type; the other is controllers
 _INDEX: Final = struct.Struct(">hi")  # a partition begins with its error code and its number
 _NO_ID: Final = bytes(16)
-_FIRST_VERSION_WITH_EPOCHS: Final = 7  # of Metadata
 
 _READ, _WRITE, _CREATE, _DELETE, _ALTER, _DESCRIBE = (1 << bit for bit in range(3, 9))
 _CLUSTER_ACTION, _DESCRIBE_CONFIGS, _ALTER_CONFIGS, _IDEMPOTENT_WRITE = (1 << bit for bit in range(9, 13))
@@ -44,6 +44,27 @@ _CLUSTER: Final = {
     Method.PRODUCE: _IDEMPOTENT_WRITE,
     Method.SET_SETTING: _CREATE | _ALTER | _CLUSTER_ACTION | _ALTER_CONFIGS,
 }
+
+
+class _Leadership(NamedTuple):
+    """The fields that all partitions of a response share, under Kafka's names."""
+
+    error_code: ErrorCode
+    leader_id: int
+    leader_epoch: int
+    replica_nodes: tuple[int, ...]
+    isr_nodes: tuple[int, ...]
+
+    @classmethod
+    def of(cls, view: ClusterView, leader_id: int) -> _Leadership:
+        if leader_id == NO_LEADER:
+            return cls(ErrorCode.leader_not_available, leader_id, view.epoch, view.replicas, view.in_sync)
+        return cls(
+            ErrorCode.none, leader_id, view.epoch, view.replicas, tuple(sorted({*view.in_sync, leader_id}))
+        )
+
+    def partition(self, number: int) -> Fields:
+        return {"partition_index": number, **self._asdict()}
 
 
 async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
@@ -64,14 +85,15 @@ async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
     if not is_confirmed and _lacks_topic([x for x in found if isinstance(x, dict) and not x["name"]]):
         call.leave_unanswered(MAY_LACK_TOPICS)  # whatever the code, Java reports that the id does not exist
     await call.grow_response(sum(len(each.partitions) for each in found if isinstance(each, Topic)))
-    view, kind, encoded = _view_for_metadata(call), fields_of(call.response_class)["topics"].struct, []
+    view, kind, encoded = call.view, fields_of(call.response_class)["topics"].struct, []
+    led = _refer(call, view)
     for each in found:
         if isinstance(each, Topic):
             with_operations = request.get("include_topic_authorized_operations")
             operations = topic_operations(call.caller, each.name) if with_operations else NOT_REQUESTED
             topic_id, count = topic_id_of(each), len(each.partitions)
             encoder = _cached if count <= _CACHED_PARTITIONS else _encoded
-            encoded.append(encoder(kind, each.name, topic_id, count, is_audit_topic(each), operations, view))
+            encoded.append(encoder(kind, each.name, topic_id, count, is_audit_topic(each), operations, led))
         else:
             encoded.append(encode(kind, each))
         await call.work.spend(_TOPIC_US)
@@ -79,16 +101,12 @@ async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
     return [encode_around(call.response_class, cluster, "topics", len(encoded), b"".join(encoded))]
 
 
-def _view_for_metadata(call: KafkaCall) -> ClusterView:
-    view = call.view
-    if view.leads_partitions:
-        return view
-    # Without a leader, aiokafka fails even idempotent writes after its request timeout. It gives no software
-    # name and sees no epochs, so it can be sent to another member.
-    if not call.client.software and call.version < _FIRST_VERSION_WITH_EPOCHS:
-        return view._replace(leads_partitions=True)
-    call.why_closing = "this node knows no leader"  # or librdkafka keeps asking it
-    return view
+def _refer(call: KafkaCall, view: ClusterView) -> _Leadership:
+    now_s = asyncio.get_running_loop().time()
+    referral = call.client.referrals.refer(view, call.client.software, call.version, now_s)
+    if referral.closes:
+        call.why_closing = "this node knows no leader"
+    return _Leadership.of(view, referral.leader_id)
 
 
 def _lacks_topic(found: list[Topic | Fields]) -> bool:
@@ -127,12 +145,11 @@ async def _named(call: KafkaCall, name: str, creates: bool) -> Topic:
 
 
 def _encoded(
-    kind: Any, name: str, topic_id: bytes, count: int, is_internal: bool, operations: int, view: ClusterView
+    kind: Any, name: str, topic_id: bytes, count: int, is_internal: bool, operations: int, led: _Leadership
 ) -> bytes:
     """Encode one topic of a Metadata response. Its partitions differ only in their numbers."""
-    rest = encode(fields_of(kind)["partitions"].struct, _partition(0, view))[_INDEX.size :]
-    code = _partition_error(view)
-    partitions = b"".join([_INDEX.pack(code, number) + rest for number in range(count)])
+    rest = encode(fields_of(kind)["partitions"].struct, led.partition(0))[_INDEX.size :]
+    partitions = b"".join([_INDEX.pack(led.error_code, number) + rest for number in range(count)])
     topic = {
         "name": name,
         "topic_id": topic_id,
@@ -145,28 +162,13 @@ def _encoded(
 _cached = lru_cache(maxsize=MAX_PARTITIONS // 4)(_encoded)
 
 
-def _partition_error(view: ClusterView) -> ErrorCode:
-    return ErrorCode.none if view.leads_partitions else ErrorCode.leader_not_available
-
-
-def _partition(number: int, view: ClusterView) -> Fields:
-    return {
-        "error_code": _partition_error(view),
-        "partition_index": number,
-        "leader_id": view.partition_leader_id,
-        "leader_epoch": view.epoch,
-        "replica_nodes": view.replicas,
-        "isr_nodes": view.in_sync,
-    }
-
-
 def _cluster(call: KafkaCall, request: Fields, view: ClusterView) -> Fields:
     with_operations = request.get("include_cluster_authorized_operations")
     return {
         "throttle_time": call.throttled_ms,
         "brokers": [{"broker_id": each.node_id, **each._asdict()} for each in view.brokers],
         "cluster_id": call.context.brokers.cluster_id or None,
-        "controller_id": view.leader.node_id,
+        "controller_id": call.coordinator.node_id,
         "cluster_authorized_operations": cluster_operations(call.caller)
         if with_operations
         else NOT_REQUESTED,
@@ -194,6 +196,7 @@ async def describe_topic_partitions(call: KafkaCall, request: Fields) -> Fields:
     ]
     cursor = request["cursor"] or {"topic_name": "", "partition_index": 0}
     remaining, view = min(max(1, request["response_partition_limit"]), _PARTITIONS_PER_PAGE), call.view
+    led = _Leadership.of(view, view.current_leader_id)
     topics: list[Fields] = []
     for name in [each for each in names if each >= cursor["topic_name"]]:
         first = max(0, cursor["partition_index"]) if name == cursor["topic_name"] else 0
@@ -215,7 +218,7 @@ async def describe_topic_partitions(call: KafkaCall, request: Fields) -> Fields:
                 "name": name,
                 "topic_id": topic_id_of(topic),
                 "is_internal": is_audit_topic(topic),
-                "partitions": [_partition(number, view) for number in numbers],
+                "partitions": [led.partition(number) for number in numbers],
                 "topic_authorized_operations": topic_operations(call.caller, name),
             }
         )

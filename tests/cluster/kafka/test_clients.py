@@ -1,4 +1,4 @@
-"""Real Kafka clients with their default settings, through a failover."""
+"""Real Kafka clients with their default settings, through a failover and beside an isolated node."""
 
 from __future__ import annotations
 
@@ -23,7 +23,13 @@ from tests.support.kafka.clients import (
     committed,
     described,
 )
-from tests.support.kafka.wire import Wire, errors_of
+from tests.support.kafka.outages import (
+    cut_off_a_follower,
+    cut_off_the_leader,
+    split_all_nodes,
+    stop_all_but_a_follower,
+    stop_all_but_the_leader,
+)
 from tests.support.waiting import eventually
 from tests.support.web import fetch
 
@@ -81,31 +87,21 @@ def kill_the_leader(cluster):
     cluster.kill(cluster.wait_leader())
 
 
-def cut_off_the_leader(cluster):
-    """Its clients stay connected to it, and must find the new leader."""
-    cluster.isolate(cluster.wait_leader())
-
-
-def lose_the_majority(cluster):
-    leader = cluster.wait_leader()
-    cluster.partition(*[[each] for each in cluster.node_ids])
-
-    def names_no_leader():
-        with Wire(cluster.kafka_address(leader)) as wire:
-            return errors_of(wire.call("Metadata", 12, topics=None))
-
-    eventually(names_no_leader)
-    cluster.heal()
-
-
 @pytest.mark.sample(10)
-@pytest.mark.parametrize("fault", [kill_the_leader, cut_off_the_leader, lose_the_majority])
+@pytest.mark.parametrize("fault", [kill_the_leader, cut_off_the_leader, split_all_nodes])
 def test_a_client_produces_and_consumes_through_a_failover(quorumlog_kafka_cluster, library, fault):
-    cluster = quorumlog_kafka_cluster
+    produce_and_consume(quorumlog_kafka_cluster, library, fault)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", [cut_off_a_follower, stop_all_but_the_leader, stop_all_but_a_follower])
+def test_a_client_produces_and_consumes_beside_an_isolated_node(quorumlog_kafka_cluster, library, fault):
+    produce_and_consume(quorumlog_kafka_cluster, library, fault)
+
+
+def produce_and_consume(cluster, library, fault):
     servers, topic, client = cluster.bootstrap_servers, cluster.topic(partitions=3), cluster.client()
     plain, idempotent, read, stop = Source(b"plain"), Source(b"idempotent"), [], threading.Event()
-    if isinstance(library, Kcat) and fault is lose_the_majority:
-        library.options.append("-E")  # or it exits when every node has closed its connection
 
     def until(condition, what):
         def look():

@@ -34,34 +34,6 @@ def test_id_and_address_of_a_leader_hint_are_of_one_member(quorumlog_kafka_clust
         assert known[node.node_id] == f"{node.host}:{node.port}" == cluster.kafka_address(new)
 
 
-def test_an_isolated_node_names_no_second_leader_of_an_epoch(quorumlog_kafka_cluster):
-    cluster = quorumlog_kafka_cluster
-    name = cluster.topic()
-    leader, _ = roles(cluster)
-    address, asked = cluster.kafka_address(leader), [{"name": name}]
-    cluster.isolate(leader)
-
-    def names_none():
-        with Wire(address) as wire:
-            response = wire.call("Metadata", 12, topics=asked)
-            (partition,) = response.topics[0].partitions
-            assert response.controller_id in addresses(response)
-            if partition.leader_id != -1:
-                assert addresses(response)[partition.leader_id] == address
-                return False
-            return errors_of(response) == {"leader_not_available"} and wire.is_closed()
-
-    eventually(names_none)
-    with Wire(address) as wire:
-        response = wire.call("Produce", 11, **production(name, batch(b"v")))
-        (result,) = response.responses[0].partition_responses
-        assert errors_of(response) == {"not_leader_or_follower"}
-        assert (result.current_leader.leader_id, response.node_endpoints) == (-1, ())
-        # aiokafka sees no epochs, and would fail its writes without a leader.
-        response = wire.call("Metadata", 5, topics=asked)
-        assert addresses(response)[response.topics[0].partitions[0].leader_id] != address
-
-
 def test_metadata_lists_all_brokers_also_without_topics(quorumlog_kafka_cluster):
     cluster = quorumlog_kafka_cluster
     everyone = set(cluster.bootstrap_servers.split(","))

@@ -114,11 +114,10 @@ class Kcat:
     def __init__(self):
         if shutil.which("kcat") is None:
             pytest.skip("kcat is not installed")
-        self.options = []
 
     def produce(self, servers, topic, records, idempotent):
         command = ["kcat", "-P", "-b", servers, "-t", topic, "-K=", f"-Xenable.idempotence={idempotent}"]
-        with subprocess.Popen(command + self.options, stdin=subprocess.PIPE, bufsize=0) as process:
+        with subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0) as process:
             try:
                 for key, value in records:
                     process.stdin.write(b"%s=%s\n" % (key, value))
@@ -129,7 +128,7 @@ class Kcat:
 
     def consume(self, servers, topic, read, stop):
         command = ["kcat", "-b", servers, "-G", GROUP, "-u", "-Xauto.offset.reset=earliest"]
-        with subprocess.Popen([*command, *self.options, topic], stdout=subprocess.PIPE) as process:
+        with subprocess.Popen([*command, topic], stdout=subprocess.PIPE) as process:
             reader = threading.Thread(target=lambda: [read.append(line[:-1]) for line in process.stdout])
             reader.start()
             try:

@@ -1,5 +1,5 @@
 // Produces and consumes with sarama: scenario BROKERS TOPIC KAFKA-VERSION.
-// It prints "kill" halfway, and continues after a line on stdin.
+// It prints "fault" halfway, and continues after a line on stdin.
 package main
 
 import (
@@ -68,7 +68,7 @@ func main() {
 	for number := 0; number < count; number++ {
 		if number == count/2 {
 			seen[<-reader.values] = true
-			fmt.Println("kill")
+			fmt.Println("fault")
 			must(bufio.NewReader(os.Stdin).ReadString('\n'))
 		}
 		value := sarama.StringEncoder(fmt.Sprint(number))

@@ -8,6 +8,7 @@ import pytest
 
 from quorumlog.proto.kafka.compression import LZ4
 from quorumlog.proto.kafka.records import encode_record
+from tests.support.kafka.outages import OUTAGES
 from tests.support.kafka.wire import Wire, batch
 from tests.support.lz4_frames import frame_of_0_8_0
 from tests.system.kafka_suites.downloads import CACHE, go_with_sarama, on_request, run
@@ -46,10 +47,21 @@ def test_sarama_reads_lz4_batches_that_a_node_has_rewritten(quorumlog_kafka):
 
 @pytest.mark.parametrize("version", ["1.1.0", "2.1.0", "2.8.0", "3.9.0"])
 def test_sarama_produces_and_consumes_through_a_leader_kill(quorumlog_kafka_cluster, scenario, version):
-    cluster, pipe = quorumlog_kafka_cluster, subprocess.PIPE
+    produce_and_consume(
+        quorumlog_kafka_cluster, scenario, version, lambda nodes: nodes.kill(nodes.wait_leader())
+    )
+
+
+@pytest.mark.parametrize("fault", OUTAGES)
+def test_sarama_produces_and_consumes_beside_an_isolated_node(quorumlog_kafka_cluster, scenario, fault):
+    produce_and_consume(quorumlog_kafka_cluster, scenario, "3.9.0", fault)
+
+
+def produce_and_consume(cluster, scenario, version, fault):
+    pipe = subprocess.PIPE
     command = ["timeout", "120", scenario, cluster.bootstrap_servers, "orders", version]
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as program:
-        assert program.stdout.readline() == "kill\n"
-        cluster.kill(cluster.wait_leader())
+        assert program.stdout.readline() == "fault\n"
+        fault(cluster)
         assert program.communicate("\n")[0] == "200 records\n"
     assert cluster.client().describe_group("orders").lag == 0
