@@ -62,6 +62,7 @@ class Referrals:
         self._told_epoch: int | None = None  # the epoch whose leader the client knows, since `_told_s`
         self._told_s = math.inf
         self._ignores_leader = False
+        self._has_refused_write = False
 
     def refer(self, view: ClusterView, software: str | None, version: int, now_s: float) -> Referral:
         """Decide one response, for a client with this software name and this version of Metadata."""
@@ -75,6 +76,7 @@ class Referrals:
 
     def note_refused_write(self, view: ClusterView, now_s: float) -> None:
         """Record that this node has refused a write, because it does not lead."""
+        self._has_refused_write = True
         if view.leader in view.others and view.epoch == self._told_epoch:
             self._ignores_leader = now_s >= self._told_s + _IN_FLIGHT_S
 
@@ -95,7 +97,8 @@ class Referrals:
         self._last_asked_s = now_s
         if is_first:
             self._first_asked_s = now_s
-        if not view.others or (is_first and view.leader not in view.others):
+        # The truth on a former leader is that there is none. A producer that waits is spared that step.
+        if not view.others or (is_first and view.leader not in view.others and not self._has_refused_write):
             return NO_LEADER
         members = sorted(view.others, key=lambda each: each != view.leader)
         return members[int((now_s - self._first_asked_s) / _RETRY_S) % len(members)].node_id

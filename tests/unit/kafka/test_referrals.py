@@ -63,6 +63,12 @@ def test_librdkafka_is_sent_to_each_other_member_while_it_keeps_asking():
     assert named(view(LAST, count=5), range(9)) == [LAST, LAST, 2, 2, 4, 4, 5, 5, LAST]
 
 
+def test_a_former_leader_sends_a_refused_producer_to_another_member_at_once():
+    referrals = Referrals()
+    referrals.note_refused_write(view(OWN, is_isolated=False), 0)
+    assert referrals.refer(view(OWN), *LIBRDKAFKA, 5) == Referral(2)
+
+
 def test_an_isolated_node_names_the_other_members_as_coordinator():
     assert {coordinator(view(OWN), now_s).node_id for now_s in range(9)} == {2, 3}
 
