@@ -20,6 +20,9 @@ But when a leader changes from A to B and back within moments, librdkafka can ke
 takes for a preferred replica. Only another change of the leader ends that. So it gets few guesses, and
 a follower that it keeps writing to reports no leader, once.
 
+A new idempotent producer requests its id from a node that it is connected to, whichever is the leader. An
+isolated node disconnects it, whatever the client. It has no transaction that could hang.
+
 Everything here is decided without I/O, from a view of the cluster and the time.
 """
 
@@ -29,6 +32,8 @@ import math
 from typing import Final, NamedTuple
 
 from quorumlog.node.kafka.brokers import NO_LEADER, Broker, ClusterView, may_be_librdkafka
+
+NO_KNOWN_LEADER: Final = "this node knows no leader"  # why a connection is closed
 
 # librdkafka refreshes its metadata about once a second while it cannot use a leader. After a longer pause,
 # the last response has served it. This is also how long it gets to try one member.
@@ -51,6 +56,11 @@ def coordinator(view: ClusterView, now_s: float) -> Broker:
     if view.is_isolated and view.others:
         return view.others[int(now_s) % len(view.others)]
     return view.leader
+
+
+def closes_after_refused_producer_id(view: ClusterView) -> bool:
+    """Return whether to disconnect an idempotent producer that got no id, so that it asks another node."""
+    return view.is_isolated
 
 
 class Referrals:

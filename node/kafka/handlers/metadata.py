@@ -16,6 +16,7 @@ from quorumlog.node.kafka.codec.errors import PARTITIONS, ErrorCode, KafkaError,
 from quorumlog.node.kafka.codec.schema import Fields, fields_of
 from quorumlog.node.kafka.codec.writer import encode, encode_around
 from quorumlog.node.kafka.handlers.items import MAY_LACK_TOPICS
+from quorumlog.node.kafka.referrals import NO_KNOWN_LEADER
 from quorumlog.node.machine.topics import MAX_PARTITIONS, Topic
 from quorumlog.node.requests.call import Caller
 from quorumlog.proto import service_pb2
@@ -105,7 +106,7 @@ def _refer(call: KafkaCall, view: ClusterView) -> _Leadership:
     now_s = asyncio.get_running_loop().time()
     referral = call.client.referrals.refer(view, call.client.software, call.version, now_s)
     if referral.closes:
-        call.why_closing = "this node knows no leader"
+        call.why_closing = NO_KNOWN_LEADER
     return _Leadership.of(view, referral.leader_id)
 
 

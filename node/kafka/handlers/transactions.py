@@ -30,6 +30,7 @@ from quorumlog.node.kafka.handlers.membership import (
     incremental_member,
 )
 from quorumlog.node.kafka.handlers.offsets import Commit, commit_offsets, commits_of, group_for_offsets
+from quorumlog.node.kafka.referrals import NO_KNOWN_LEADER, closes_after_refused_producer_id
 from quorumlog.node.machine.group.groups import MAX_NAME_BYTES
 from quorumlog.node.machine.result import ProducerOpened, Refused
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, propose_one, results_of
@@ -53,6 +54,8 @@ async def init_producer_id(call: KafkaCall, request: Fields) -> Fields:
     response = await outcome(work, area, producer_id=-1, producer_epoch=-1)
     if (code := response.get("error_code")) is not None and code.retriable and area is CLUSTER:
         response["error_code"] = ErrorCode.coordinator_load_in_progress
+        if closes_after_refused_producer_id(call.view):
+            call.why_closing = NO_KNOWN_LEADER
     elif code is not None and not code.retriable and response["error_message"]:
         # The client gets only the code.
         logger.info("refused InitProducerId from %s: %s", call.client.peer, response["error_message"])

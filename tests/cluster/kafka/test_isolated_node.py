@@ -46,6 +46,9 @@ def test_a_cut_off_follower_names_its_last_leader(quorumlog_kafka_cluster):
     with as_librdkafka(cluster.kafka_address(follower)) as wire:
         assert named_leader(wire, topic) == cluster.kafka_address(leader)
         assert not errors_of(wire.call("ApiVersions", 3, client_software_name="librdkafka"))
+        # A new idempotent producer would otherwise keep asking this node for its id.
+        assert errors_of(wire.call("InitProducerId", 4)) == {"coordinator_load_in_progress"}
+        assert wire.is_closed()
 
 
 def test_a_cut_off_leader_sends_its_clients_to_the_other_members(quorumlog_kafka_cluster):
@@ -136,6 +139,28 @@ def test_a_transactional_worker_keeps_its_brokers_while_two_nodes_are_down(quoru
     worker.commit()
 
 
+def write_through(addresses, topic, *, is_idempotent):
+    """Write one record with a new producer for each bootstrap address."""
+
+    def write(address):
+        errors, producer = [], Producer({"bootstrap.servers": address, "enable.idempotence": is_idempotent})
+        producer.produce(topic, b"v", on_delivery=lambda error, _: errors.append(error))
+        producer.flush(TIMEOUT_S)
+        return errors
+
+    with ThreadPoolExecutor(len(addresses)) as pool:
+        assert list(pool.map(write, addresses)) == [[None]] * len(addresses)
+
+
+@pytest.mark.long
+def test_new_idempotent_producers_leave_a_cut_off_follower(quorumlog_kafka_cluster):
+    cluster = quorumlog_kafka_cluster
+    topic, (_, follower) = cluster.topic(), roles(cluster)
+    cluster.isolate(follower)
+    wait_isolated(cluster, follower)
+    write_through([cluster.kafka_address(follower)] * 12, topic, is_idempotent=True)
+
+
 @pytest.mark.long
 def test_librdkafka_leaves_a_minority_that_has_the_former_leader(tmp_path):
     """The follower's last leader is no help here, and the client can stay connected to both."""
@@ -144,12 +169,4 @@ def test_librdkafka_leaves_a_minority_that_has_the_former_leader(tmp_path):
         cluster.partition(minority, set(cluster.node_ids) - set(minority))
         for each in minority:
             wait_isolated(cluster, each)
-
-        def write(node):
-            errors, producer = [], Producer({"bootstrap.servers": cluster.kafka_address(node)})
-            producer.produce(topic, b"v", on_delivery=lambda error, _: errors.append(error))
-            producer.flush(TIMEOUT_S)
-            return errors
-
-        with ThreadPoolExecutor(8) as pool:
-            assert list(pool.map(write, minority * 4)) == [[None]] * 8
+        write_through([cluster.kafka_address(each) for each in minority] * 4, topic, is_idempotent=False)
