@@ -182,7 +182,8 @@ async def txn_offset_commit(call: KafkaCall, request: Fields) -> Fields:
 
 async def _committer(call: KafkaCall, request: Fields) -> tuple[int, int]:
     """Return the replicated member id and generation of a TxnOffsetCommit; zeros if it names no member."""
-    name, generation = request["group_id"], request.get("generation_id", -1)
+    name = request["group_id"]
+    generation = request["generation_id_or_member_epoch"] if call.version >= 3 else -1
     rebalancer = (await coordinating(call, name)).rebalancer(name)
     is_named = request.get("member_id") or request.get("group_instance_id")
     group = incremental_group(call, name)

@@ -119,7 +119,12 @@ def test_a_transaction_commits_offsets_only_with_a_valid_epoch(wire):
 
     def stage(member_id, epoch):
         topics = [{"name": "t", "partitions": [{"partition_index": 0, "committed_offset": 3}]}]
-        fields = {"group_id": GROUP, "member_id": member_id, "generation_id": epoch, "topics": topics}
+        fields = {
+            "group_id": GROUP,
+            "member_id": member_id,
+            "generation_id_or_member_epoch": epoch,
+            "topics": topics,
+        }
         return errors_of(wire.call("TxnOffsetCommit", 3, **sender | fields))
 
     assert stage(member.id, member.epoch - 1) == {"illegal_generation"}
@@ -144,7 +149,9 @@ def committable(member, epoch):
     assert sender.add_group(GROUP) == 0
     for each in range(4):
         errors = member.commit(1, partitions=[each], generation_id_or_member_epoch=epoch)
-        code = sender.send_offset(GROUP, "t", 1, each, member_id=member.id, generation_id=epoch)
+        code = sender.send_offset(
+            GROUP, "t", 1, each, member_id=member.id, generation_id_or_member_epoch=epoch
+        )
         assert (errors, code) in ((set(), 0), ({"stale_member_epoch"}, ErrorCode.illegal_generation))
         if not errors:
             accepted.append(each)

@@ -244,14 +244,16 @@ def test_offsets_of_a_member_are_checked_against_its_generation(wire, producer):
     timeouts = {"session_timeout": 30_000, "rebalance_timeout": 30_000}
     joining = {"group_id": "g", "protocols": protocols} | timeouts
     joined = wire.call("JoinGroup", 5, protocol_type="consumer", group_instance_id="one", **joining)
-    member = {"member_id": joined.member_id, "generation_id": joined.generation_id}
+    member = {"member_id": joined.member_id, "generation_id_or_member_epoch": joined.generation_id}
     producer.add_group("g")
     assert producer.send_offset("g", "t", 1, **member) == ErrorCode.coordinator_load_in_progress
-    assert wire.call("SyncGroup", 3, group_id="g", **member).error_code == 0
+    assert (
+        wire.call("SyncGroup", 3, group_id="g", generation_id=joined.generation_id, **member).error_code == 0
+    )
     assert producer.send_offset("g", "t", 1, **member) == 0
     assert producer.send_offset("g", "t", 2, version=0) == 0, "old versions name no member"
     for wrong, code in (
-        ({"generation_id": joined.generation_id + 1}, ErrorCode.illegal_generation),
+        ({"generation_id_or_member_epoch": joined.generation_id + 1}, ErrorCode.illegal_generation),
         ({"member_id": "stranger"}, ErrorCode.unknown_member_id),
         ({"member_id": "stranger", "group_instance_id": "one"}, ErrorCode.fenced_instance_id),
     ):
