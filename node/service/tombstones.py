@@ -73,7 +73,8 @@ async def append_tombstones(
     writer = call.caller.calling(Method.PRODUCE)
 
     async def append_to(number: int) -> int:
-        async with raft_group.conversions.writes.permit(BATCH_US):
+        async with raft_group.conversions.writes.permit(BATCH_US) as permit:
+            await permit.spend(BATCH_US)
             header, body = batch.encode_batch([batch.Record(None, key, (), time.time_ns() // 1_000_000)])
         tombstone = service_pb2.TopicBatch(
             topic=topic.name, topic_id=topic.topic_id, partition=number, header=header, body=body
