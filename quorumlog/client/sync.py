@@ -1642,8 +1642,8 @@ class Client(Surface):
         `cursor`: continue after an earlier page or consumer of this key and direction, on any replica.
         `from_node`, `consistency`, `after`: as for read(). If no node is current, only "committed" succeeds.
         `strict`: raise DeletesMissed if compaction has removed tombstones after the cursor.
-        Raises OffsetOutOfRange if records after the cursor were trimmed, TopicReplaced if the cursor's topic
-        was recreated, and Unsupported if only nodes of 0.8.0 respond.
+        Raises OffsetOutOfRange if records after the cursor were trimmed, and TopicReplaced if the cursor's
+        topic was recreated.
         """
         return self._thread.run(
             self._client.read_key(

@@ -18,7 +18,6 @@ from quorumlog.node.service.records.pager import RECORDS_MAX, Draft, Pager, max_
 from quorumlog.node.service.records.start import (
     check_partition_choice,
     is_linearizable,
-    names_partition,
     start_read,
     wants_cursor,
 )
@@ -102,7 +101,9 @@ class RecordConsumeService:
         if (request.single_partition and request.partition) or wants_cursor(request):
             return None
         self._reads.authorize(call.caller, request.topic)
-        partition = request.partition if names_partition(request) and not request.single_partition else None
+        partition = (
+            request.partition if request.HasField("partition") and not request.single_partition else None
+        )
         selected = select_immediately(
             self._raft_group, request.topic, partition, request.topic_id, request.offset, 1, request.after
         )

@@ -89,25 +89,13 @@ def wants_cursor(request: ConsumeRecordsRequest) -> bool:
     )
 
 
-def names_partition(request: ConsumeRecordsRequest) -> bool:
-    """Return whether a request's `partition` is the caller's choice."""
-    if request.HasField("partition"):
-        return True
-    # The Python client of 0.8.0 cannot send partition 0. It sets these fields in every read, and also
-    # `single_partition` unless it has a partition. Delete this when nodes no longer serve that release.
-    is_python = request.with_append_times and request.allow_stale and request.HasField("require_current")
-    return (
-        is_python and request.HasField("offset") and not (request.single_partition or wants_cursor(request))
-    )
-
-
 def check_partition_choice(request: ConsumeRecordsRequest, topic: Topic) -> None:
     """Raise Refusal if a topic has several partitions, and the request does not say which it reads."""
     if (count := len(topic.partitions)) == 1:
         return
     # A response for all partitions has no `next_offset`, so a reader by offset would get one page forever.
     is_whole_key = request.HasField("key") and not request.HasField("offset")
-    is_chosen = names_partition(request) or request.all_partitions or request.cursor or is_whole_key
+    is_chosen = request.HasField("partition") or request.all_partitions or request.cursor or is_whole_key
     if request.single_partition or not is_chosen:
         problem = f"partition: topic {topic.name} has {count} partitions; choose one from 0 to {count - 1}"
         other = ", or set `all_partitions`"

@@ -17,7 +17,6 @@ from quorumlog.client.consumer.fetching.attempts import noting_failures
 from quorumlog.client.consumer.fetching.replica_choice import ReplicaChoice
 from quorumlog.client.reads.key_paging import KeyRead
 from quorumlog.client.reads.reader import (
-    too_old,
     unless_undecodable,
     why_key_missed_deletes,
     why_key_out_of_range,
@@ -85,6 +84,4 @@ async def _open(
     except errors.DeletesMissed as error:
         raise why_key_missed_deletes(error, read) from None
     connection.record_success(target)
-    if not first.in_log_order:
-        raise too_old(target)
     return _Opened(stream, target, first)

@@ -21,7 +21,7 @@ from quorumlog.client.table.follower import KeyWatch, TableFollower
 from quorumlog.client.table.store import TableEntry, TopicEntry
 from quorumlog.client.transaction.conditional_append import content_of
 from quorumlog.client.transaction.content import Content
-from quorumlog.proto.service_pb2 import NewestRecord, ReadValue, TransactGuard
+from quorumlog.proto.service_pb2 import NewestRecord, TransactGuard
 
 ConditionalAppend: TypeAlias = Callable[[Content], Awaitable[RecordMetadata]]
 ReadRecord: TypeAlias = Callable[..., Awaitable[Record]]
@@ -54,12 +54,7 @@ class CompareAndSet:
                 if isinstance(read, TopicEntry) and read.topic_id not in (0, topic_id):
                     await current_topic(self._connection, self._topic, topic_id)
                     break
-                try:
-                    written = await self._attempt(key, value, read, topic_id)
-                except errors.Unsupported as error:
-                    if error.outcome_unknown or not error.answered:
-                        raise
-                    written = await self._attempt_with_old_leader(key, value, read, topic_id)
+                written = await self._attempt(key, value, read, topic_id)
             except errors.TopicReplaced as error:
                 if error.outcome_unknown or deadline.is_over:
                     raise
@@ -82,7 +77,7 @@ class CompareAndSet:
         guard = TransactGuard(topic=self._topic, topic_id=topic_id, key=key, newest=newest)
         with self._follower.watching(key) as watch:
             try:
-                return await self._send(key, value, read, [guard])
+                return await self._send(key, value, read, guard)
             except errors.GuardFailed as error:
                 if error.metadata.get("guard") == "newest":
                     await self._learn(watch, read, error, topic_id)
@@ -106,50 +101,15 @@ class CompareAndSet:
                 )
             await follower.correct(watch, record)
 
-    async def _attempt_with_old_leader(
-        self, key: bytes, value: bytes | None, read: TableEntry[Any] | None, topic_id: int
-    ) -> RecordMetadata | None:
-        """Guard the table's position in every partition. Delete this when 0.8.0 is no longer supported."""
-        follower = self._follower
-        await follower.catch_up("linearizable")
-        if not await self._shows(key, read) or follower.topic_id != topic_id:
-            return None
-        count, guarded_key = len(follower.positions), key if follower.has_key_guards else None
-        guards = [
-            TransactGuard(
-                topic=self._topic,
-                topic_id=topic_id,
-                partition=partition,
-                partition_count=count,
-                key=guarded_key,
-                next_offset=position,
-            )
-            for partition, position in follower.positions.items()
-        ]
-        if read is not None:
-            based_on = ReadValue(
-                partition=read.partition, offset=read.offset, redacted_at=follower.redacted_at
-            )
-            guards[0].read.CopyFrom(based_on)
-        try:
-            return await self._send(key, value, read, guards)
-        except (errors.GuardFailed, errors.InvalidRequest) as error:
-            if error.outcome_unknown or not (
-                isinstance(error, errors.GuardFailed) or "guard" in error.metadata
-            ):
-                raise
-            await follower.reload(int(error.metadata.get("redacted_at", 0)))
-        return None
-
     async def _send(
-        self, key: bytes, value: bytes | None, read: TableEntry[Any] | None, guards: list[TransactGuard]
+        self, key: bytes, value: bytes | None, read: TableEntry[Any] | None, guard: TransactGuard
     ) -> RecordMetadata:
         # The key stays in its partition, where its order does not depend on append times.
         partition = (
             read.partition if read is not None and read.partition in self._follower.positions else None
         )
         content = content_of(self._topic, ProducerRecord(value, key, None, partition))
-        content.guards += guards
+        content.guards.append(guard)
         return await self._append(content)
 
     async def _shows(self, key: bytes, read: TableEntry[Any] | None) -> bool:

@@ -12,7 +12,6 @@ from quorumlog.client.base import arguments
 from quorumlog.client.base.arguments import Headers
 from quorumlog.client.base.errors import (
     EncodingFailed,
-    InvalidRequest,
     OutOfSequence,
     RecordTooLarge,
     TopicReplaced,
@@ -30,7 +29,6 @@ from quorumlog.client.producer.outgoing import preparation
 from quorumlog.client.producer.partitioner import PartitionChoice, Partitioner
 from quorumlog.client.tracing.activation import trace_injector
 from quorumlog.client.transaction.content import Content
-from quorumlog.client.transaction.newest import check_supported
 from quorumlog.client.transaction.placement import is_unplaced, placement
 from quorumlog.client.transaction.transactor import Attempt, Conditions, Transactor
 from quorumlog.proto.batch import BatchTooLarge
@@ -133,9 +131,6 @@ async def commit(
         except (UnknownTopic, UnknownPartition):
             for topic in counts:
                 connection.topics.forget(topic)
-            raise
-        except InvalidRequest as error:
-            check_supported(error)
             raise
     return result_of(attempt)
 

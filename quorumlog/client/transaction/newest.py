@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Any, Final, TypeAlias
+from typing import Any, TypeAlias
 
 from quorumlog.client.base import arguments
 from quorumlog.client.base.arguments import shown
-from quorumlog.client.base.errors import InvalidRequest, Unsupported, WrongType
+from quorumlog.client.base.errors import InvalidRequest, WrongType
 from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.base.records import Record
 from quorumlog.proto.service_pb2 import NewestRecord, TransactGuard
 
 Newest: TypeAlias = Record[Any, Any] | RecordMetadata | None
-
-_REFUSAL_OF_OLD_LEADER: Final = "guards: a guard on a key needs a partition"
 
 
 def newest_guard(
@@ -48,12 +46,3 @@ def _has_other_key(record: Record[Any, Any], key: bytes, given_key: object) -> b
     if record.key is None or isinstance(record.key, bytes) or type(record.key) is type(given_key):
         return record.key not in (key, given_key)
     return False  # a deserializer has made it, so only the leader can tell
-
-
-def check_supported(error: InvalidRequest) -> None:
-    """Raise Unsupported if this is how a leader of 0.8.0 refuses such a guard."""
-    if _REFUSAL_OF_OLD_LEADER in error.message:  # by text: that release has no code for it
-        problem = "the leader runs 0.8.0, which cannot check a key's newest record"
-        unsupported = Unsupported(problem, attempts=error.attempts, hint="upgrade every node")
-        unsupported.answered, unsupported.outcome_unknown = True, error.outcome_unknown
-        raise unsupported from None

@@ -30,6 +30,7 @@ from quorumlog.client import Client, InvalidRequest
 with Client(sys.argv[1]) as client:
     print(client.read(sys.argv[2], 1, partition=0).value)
     print(len(client.read_many(sys.argv[2], 0, 5, partition=0)))
+    print(len(client.read_key(sys.argv[2], b"absent")))
     try:
         client.read(sys.argv[2], 1)
     except InvalidRequest:
@@ -65,12 +66,11 @@ def test_it_writes_and_reads_through_a_follower(nodes: LocalCluster) -> None:
         records.resume(client)
 
 
-def test_the_last_release_reads_partition_0_by_offset(nodes: LocalCluster) -> None:
-    """Its requests cannot tell that partition from none."""
+def test_the_last_release_reads_by_offset_and_by_key(nodes: LocalCluster) -> None:
     topic = nodes.topic(partitions=2)
     nodes.client().producer().send_many(topic, [b"first", b"second"], partition=0)
     printed = released_build().python("-c", READ_BY_OFFSET, nodes.servers, topic)
-    assert printed.split() == ["b'second'", "2", "InvalidRequest"]
+    assert printed.split() == ["b'second'", "2", "0", "InvalidRequest"]
 
 
 def test_it_reads_its_own_write_at_a_lagging_follower(nodes: LocalCluster) -> None:

@@ -27,8 +27,9 @@ with quorumlog.open(sys.argv[1]) as log:
 """
 
 
-def test_the_floor_is_the_level_of_the_last_release():
-    assert released_build().level == FLOOR_LEVEL
+def test_the_floor_is_a_level_that_the_last_release_supports():
+    """A leader raises a lower level to it at once, which must not end the possibility of a rollback."""
+    assert released_build().level >= FLOOR_LEVEL
 
 
 def pass_a_day(node):
@@ -90,7 +91,7 @@ def test_an_upgrade_raises_a_pinned_level(tmp_path):
         assert log.upgrade() == CHECKOUT.level
 
 
-def test_a_rolling_upgrade_from_a_lower_level_raises_it_to_the_floor(start_cluster, tmp_path):
+def test_a_rolling_upgrade_from_the_floor_leaves_the_level_there(start_cluster, tmp_path):
     old = released_build()
     cluster = unpack_cluster("0.1.0/cluster", tmp_path, start_cluster)
     switch(cluster, old, *cluster.nodes)
@@ -104,7 +105,7 @@ def test_a_rolling_upgrade_from_a_lower_level_raises_it_to_the_floor(start_clust
             with Client(cluster["n3"].client_address, route="any") as follower:
                 records.fill(follower, "forwarded")
                 records.resume(follower, "forwarded")
-                assert follower.status().feature_level == 1, "the old leader leaves it"
+                assert follower.status().feature_level == FLOOR_LEVEL
             lead(client, "n3")
             load.wait_for_more(100)
             assert client.status().feature_level == FLOOR_LEVEL

@@ -19,6 +19,7 @@ from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
 from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.peer_pb2 import AppendEntries, Hello, HelloRefused, Listener, PeerMessage, RequestVote
+from quorumlog.proto.release import RELEASE
 from quorumlog.raft.network.transport import PROTOCOL
 from quorumlog.raft.network.wire import encode
 from tests.support.certificates import EXPIRED, NOT_YET, TestAuthority, dialling
@@ -80,6 +81,7 @@ def hello(node_id: str = "n9", cluster: bytes = b"?" * 16, **changes: object) ->
         "node_id": node_id,
         "directory_id": b"d" * 16,
         "feature_level_max": NEWEST_LEVEL,
+        "release": RELEASE,
         **changes,
     }
     return b"".join(map(bytes, encode(PeerMessage(hello=Hello(**fields)))))  # type: ignore[arg-type]

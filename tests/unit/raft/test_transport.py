@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from quorumlog.proto.peer_pb2 import AppendEntries, Hello, HelloRefused, PeerMessage
-from quorumlog.proto.release import RELEASE
+from quorumlog.proto.release import OLDEST_RELEASE, RELEASE
 from quorumlog.raft.base.supervisor import Supervisor
 from quorumlog.raft.network import transport as module
 from quorumlog.raft.network.transport import Transport
@@ -386,7 +386,7 @@ async def test_a_node_at_another_member_s_address_refuses_without_condemning_the
 
 @pytest.mark.parametrize(
     ("fields", "theirs"),
-    [({"release": "0.7.3"}, "0.7.3"), ({"release": "", "feature_level_max": 6}, "0.5.0 or older")],
+    [({"release": "0.7.3"}, "0.7.3"), ({"release": ""}, "0.8.0 or older")],
 )
 async def test_a_peer_that_is_too_old_is_refused_with_both_releases(pair, caplog, fields, theirs):
     transport = await pair.start(1, {})
@@ -396,7 +396,7 @@ async def test_a_peer_that_is_too_old_is_refused_with_both_releases(pair, caplog
     assert transport.why_refused("n1") in caplog.text
 
 
-@pytest.mark.parametrize("fields", [{"release": "", "feature_level_max": 7}, {"release": "1.0.0"}], ids=str)
+@pytest.mark.parametrize("fields", [{"release": OLDEST_RELEASE}, {"release": "1.0.0"}], ids=str)
 async def test_a_peer_of_the_release_before_or_of_a_later_one_gets_a_session(pair, fields):
     await pair.start(1, {})
     goodbye = PeerMessage(hello_refused=HelloRefused())
