@@ -15,7 +15,7 @@ from tests.support.machine.groups import one
 from tests.support.machine.operations import archive, rise
 
 ENTRIES = 900
-SEED = 0
+SEED = 2
 LATER_OPERATIONS = {"add_partitions": 2, "sync_group": 3, "consumer_heartbeat": 5}  # by their first level
 TIME_MS = 1_790_000_000_000
 
