@@ -56,6 +56,15 @@ class Kubernetes:
             self._process = subprocess.Popen(
                 ["unshare", *namespaces, str(_SCRIPT), str(directory)], stdout=log, stderr=log
             )
+        try:
+            self._add_volumes()
+        except BaseException:
+            self.__exit__(None, None, None)
+            raise
+        return self
+
+    def _add_volumes(self) -> None:
+        directory = self._directory
         eventually(lambda: " Ready " in self._try("kubectl get nodes")[1], "the host is ready", 120)
         volumes = directory / "volumes.yaml"
         paths = [directory / "volumes" / str(number) for number in range(_VOLUMES)]
@@ -65,7 +74,6 @@ class Kubernetes:
             _CLASS + "".join(_VOLUME.format(number=n, path=path) for n, path in enumerate(paths))
         )
         self.run(f"kubectl apply -f {volumes}")
-        return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
