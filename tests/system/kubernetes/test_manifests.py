@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import shutil
 import subprocess
 from collections.abc import Iterable, Mapping
 from pathlib import Path
@@ -13,7 +14,7 @@ import yaml
 
 from quorumlog.command.generate.alerts import JOB, rule_file
 from quorumlog.node.config.node_config import add_flags, build, gather
-from tests.support.pods import environment_of
+from tests.support.pods import environment_of, page_section
 
 TOP = Path(__file__).parents[3]
 KUBERNETES = TOP / "deploy" / "kubernetes"
@@ -100,6 +101,13 @@ def test_kustomize_builds_what_fits_the_schemas(kubectl: str, variant: str) -> N
     documents = ordered(yaml.safe_load_all(text))
     assert documents
     check(documents)
+
+
+def test_the_patch_of_the_page_sets_the_size_of_the_volumes(kubectl: str, tmp_path: Path) -> None:
+    shutil.copytree(KUBERNETES / "insecure", tmp_path / "base")
+    patch = page_section("Grow the volumes", language="yaml").text
+    (tmp_path / "kustomization.yaml").write_text(f"resources: [base]\n{patch}")
+    assert "storage: 200Gi" in subprocess.check_output([kubectl, "kustomize", str(tmp_path)], text=True)
 
 
 def test_with_all_values_set_the_chart_fits_the_schemas(helm: str, tmp_path: Path) -> None:
