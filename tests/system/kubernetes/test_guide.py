@@ -151,6 +151,6 @@ def test_a_frozen_node_does_not_use_up_the_grace_period(installed: Kubernetes) -
     break_first_pod(installed)
     installed.run("kubectl delete pod quorumlog-2 --wait=false")
     wait_until_held(installed)
-    freeze = 'kill -STOP $(grep -lzx "s[e]rve" /proc/[0-9]*/cmdline | cut -d/ -f3)'
+    freeze = 'kill -STOP $(grep -lzx "quorumlog[.]node" /proc/[0-9]*/cmdline | cut -d/ -f3)'
     installed.run(f"kubectl exec quorumlog-2 -- sh -c '{freeze}'")
     eventually(lambda: before[2] not in uids(installed), "the node is killed", 240)
