@@ -16,8 +16,9 @@ from pathlib import Path
 from typing import Final
 
 from tools.ci.needs import Installer, InstallFailed
-from tools.ci.record import Record, fingerprint_of
-from tools.ci.seed import TOP, VARIABLE, current_seed, fresh_seed
+from tools.ci.passes import Passes
+from tools.ci.record import Record
+from tools.ci.seed import GATE_SEED, TOP, VARIABLE, current_seed, fresh_seed
 from tools.ci.steps import LEFTOVERS, Step, all_steps, gate_steps
 
 _NO_TESTS: Final = 5  # pytest's exit code
@@ -26,7 +27,10 @@ _NO_TESTS: Final = 5  # pytest's exit code
 class Run:
     """Executes what is left of a record's plan, and saves the record in `directory` after each step."""
 
-    def __init__(self, record: Record, steps: Sequence[Step], directory: Path, *, repeats: bool) -> None:
+    def __init__(
+        self, record: Record, passes: Passes, steps: Sequence[Step], directory: Path, *, repeats: bool
+    ) -> None:
+        self._passes_so_far = passes
         self._record = record
         self._steps = [step for step in steps if step.name in record.left]
         self._directory = directory
@@ -44,6 +48,7 @@ class Run:
                 step_began_s = time.monotonic()
                 has_passed = self._passes(step, installer)
                 self._record.add(step.name, time.monotonic() - step_began_s, has_passed=has_passed)
+                self._passes_so_far.note(step.name, self._record.seed, has_passed=has_passed)
                 self._record.save(self._directory / "record.json")
         self._report(time.monotonic() - began_s)
         return 1 if self._record.left else 0
@@ -91,20 +96,17 @@ class Run:
             print(f"all passed in {seconds:.0f} s")
 
 
-def resumed(new: Record, last: Record | None) -> Record:
-    """Take over the steps that an unfinished or smaller run has passed with the same files and seed."""
-    if last is None or (last.fingerprint, last.seed) != (new.fingerprint, new.seed):
-        return new
-    if not set(new.planned) <= set(last.passed):
-        new.passed = {name: seconds for name, seconds in last.passed.items() if name != LEFTOVERS.name}
-    return new
+def search_seed(last: Record | None) -> int:
+    """Return a fresh seed for `all`, unless the last search has a failure, which another seed could hide."""
+    return last.seed if last is not None and last.failed and last.seed != GATE_SEED else fresh_seed()
 
 
-def search_seed(new: Record, last: Record | None) -> int:
-    """Return a fresh seed for `all`, unless it has failed or was interrupted with the same files."""
-    if last is not None and (last.fingerprint, last.planned) == (new.fingerprint, new.planned) and last.left:
-        return last.seed
-    return fresh_seed()
+def steps_left(names: Sequence[str], passes: Passes, since: str) -> list[str]:
+    """Return the steps that have not passed since a commit, and print the others. Raises ValueError."""
+    passed = {name: each for name, each in passes.since(since).items() if name != LEFTOVERS.name}
+    for name, (commit, seed) in passed.items():
+        print(f"{name:20}passed at {commit[:8]} with {VARIABLE}={seed}")
+    return [name for name in names if name not in passed]
 
 
 def main() -> int:
@@ -118,26 +120,31 @@ def main() -> int:
     choice.add_argument("all", nargs="?", choices=["all"], help="run every test, with a fresh seed")
     choice.add_argument("--failed", action="store_true", help="repeat what the last run has not passed")
     choice.add_argument("--only", nargs="+", choices=names, metavar="STEP", help="run only these steps")
+    parser.add_argument("--since", metavar="COMMIT", help="with all: skip what has passed at COMMIT or later")
     options = parser.parse_args()
+    if options.since and not options.all:
+        parser.error("--since continues `all`")
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background job would ignore it
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # tests start thousands of processes
     directory = TOP / "var" / "ci"
     last = Record.load(directory / "record.json")
-    record = Record(fingerprint_of(TOP), current_seed())
+    record, passes = Record(current_seed()), Passes(directory / "passes.json", TOP)
     if options.failed:
         if last is None:
             parser.error("there is no earlier run")
-        if last.fingerprint != record.fingerprint:
-            last.fingerprint = ""  # its results are of different files now, so `all` must not resume it
         record = last
     elif options.all:
-        record.planned = names
-        record.seed = current_seed(search_seed(record, last))
-        record = resumed(record, last)
+        try:
+            record.planned = steps_left(names, passes, options.since) if options.since else names
+        except ValueError as error:
+            parser.error(f"--since: {error}")
+        record.seed = current_seed(search_seed(last))
+        if not passes.is_clean:
+            print("the checkout has uncommitted changes, so `--since` will not count this run's passes")
     else:
         gate = [step.name for step in gate_steps()]
         record.planned = [name for name in names if name in (options.only or gate)]
-    return Run(record, steps, directory, repeats=options.failed).execute()
+    return Run(record, passes, steps, directory, repeats=options.failed).execute()
 
 
 if __name__ == "__main__":

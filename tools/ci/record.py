@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
-import os
-import subprocess
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Self
@@ -13,9 +10,8 @@ from typing import Self
 
 @dataclass(slots=True)
 class Record:
-    """One run. A result counts only for the files and the seed that it was obtained with."""
+    """One run, for `--failed` to complete."""
 
-    fingerprint: str
     seed: int
     planned: list[str] = field(default_factory=list)
     passed: dict[str, float] = field(default_factory=dict)  # the seconds of each step
@@ -46,16 +42,3 @@ class Record:
     def left(self) -> list[str]:
         """The planned steps that have failed or have not run."""
         return [step for step in self.planned if step not in self.passed]
-
-
-def fingerprint_of(checkout: Path) -> str:
-    """Hash the commit's tree, the changes to it, and the untracked files."""
-
-    def git(*arguments: str) -> bytes:
-        return subprocess.run(["git", *arguments], cwd=checkout, capture_output=True, check=True).stdout
-
-    digest = hashlib.sha256(git("rev-parse", "HEAD^{tree}") + git("diff", "--binary", "HEAD"))
-    for name in git("ls-files", "-z", "--others", "--exclude-standard").split(b"\0"):
-        if (file := checkout / os.fsdecode(name)).is_file():
-            digest.update(name + file.read_bytes())
-    return digest.hexdigest()

@@ -14,9 +14,10 @@ from tests.support.data_guards import DATA_GUARDS
 from tests.support.docs.pages import blocks
 from tests.support.tiers import TIERS, gate_tiers, sample_of
 from tests.support.user_promises import BY_FILE, covers
-from tools.ci.__main__ import Run, resumed, search_seed
+from tools.ci.__main__ import Run, search_seed, steps_left
 from tools.ci.needs import CONSTRAINTS
-from tools.ci.record import Record, fingerprint_of
+from tools.ci.passes import Passes
+from tools.ci.record import Record
 from tools.ci.seed import GATE_SEED, TOP, VARIABLE, current_seed
 from tools.ci.steps import SUITES, Step, all_steps, gate_steps
 
@@ -27,11 +28,34 @@ def step(name, directory, code=""):
     return Step(name, (sys.executable, "-c", f"{note}\n{code}"), needs=())
 
 
+def git(checkout, *arguments):
+    identity = "-c", "user.name=a", "-c", "user.email=a@example.com"
+    done = subprocess.run(
+        ["git", *identity, *arguments], cwd=checkout, check=True, capture_output=True, text=True
+    )
+    return done.stdout.strip()
+
+
+def commit(directory, text):
+    """Commit a change in the checkout below `directory`, and return the commit."""
+    (checkout := directory / "checkout").mkdir(exist_ok=True)
+    (checkout / "file").write_text(text)
+    for arguments in (["init"], ["add", "."], ["commit", f"--message={text}"]):
+        git(checkout, *arguments)
+    return git(checkout, "rev-parse", "HEAD")
+
+
+def passes_in(directory):
+    if not (directory / "checkout").exists():
+        commit(directory, "first")
+    return Passes(directory / "passes.json", directory / "checkout")
+
+
 def execute(steps, directory, record=None, *, repeats=False):
     """Return the exit code, the steps that ran, and the saved record."""
     (directory / "ran").write_text("")
-    record = record or Record("files", 7, [each.name for each in steps])
-    code = Run(record, steps, directory, repeats=repeats).execute()
+    record = record or Record(7, [each.name for each in steps])
+    code = Run(record, passes_in(directory), steps, directory, repeats=repeats).execute()
     return code, (directory / "ran").read_text().split(), Record.load(directory / "record.json")
 
 
@@ -78,17 +102,29 @@ def test_a_failed_case_outside_the_sample_is_repeated(tmp_path):
     assert execute(steps, tmp_path, record, repeats=True)[:2] == (1, ran)
 
 
-def test_an_interrupted_run_fails_and_resumes_with_the_same_files_and_seed(tmp_path):
+def test_an_interrupted_run_fails_and_continues_after_further_commits(tmp_path, capsys):
     interrupt = "import os, signal; os.kill(os.getppid(), signal.SIGINT)"
     steps = [step("a", tmp_path), step("b", tmp_path, interrupt), step("c", tmp_path)]
-    code, ran, last = execute(steps, tmp_path)
-    assert (code, ran, last.left) == (1, ["a", "b"], ["b", "c"])
-    assert resumed(Record("other files", 7, last.planned), last).left == ["a", "b", "c"]
-    assert resumed(Record("files", 8, last.planned), last).left == ["a", "b", "c"]
+    first, names = commit(tmp_path, "first"), ["a", "b", "c"]
+    assert execute(steps, tmp_path)[:2] == (1, ["a", "b"])
+    second = commit(tmp_path, "second")
+    assert steps_left(names, passes_in(tmp_path), second) == names
+    left = steps_left(names, passes_in(tmp_path), first)
+    assert f"passed at {first[:8]} with {VARIABLE}=7" in capsys.readouterr().out
     steps[1] = step("b", tmp_path)
-    code, ran, last = execute(steps, tmp_path, resumed(Record("files", 7, last.planned), last))
-    assert (code, ran) == (0, ["b", "c"])
-    assert resumed(Record("files", 7, last.planned), last).left == ["a", "b", "c"]
+    assert execute(steps, tmp_path, Record(8, left))[:2] == (0, ["b", "c"])
+    assert passes_in(tmp_path).last == {"a": (first, 7), "b": (second, 8), "c": (second, 8)}
+    assert steps_left(names, passes_in(tmp_path), second) == ["a"]
+    with pytest.raises(ValueError, match="not a commit"):
+        steps_left(names, passes_in(tmp_path), "absent")
+
+
+def test_only_the_pass_of_a_commit_with_a_fresh_seed_is_kept_and_a_failure_revokes_it(tmp_path):
+    edit = f"open({str(tmp_path / 'checkout' / 'untracked')!r}, 'w').close()"
+    execute([step("gate", tmp_path)], tmp_path, Record(GATE_SEED, ["gate"]))
+    execute([step(name, tmp_path, code) for name, code in (("a", ""), ("b", ""), ("edits", edit))], tmp_path)
+    execute([step("dirty", tmp_path), step("b", tmp_path, "raise SystemExit(1)")], tmp_path)
+    assert list(passes_in(tmp_path).last) == ["a"]
 
 
 def coverage_of(steps):
@@ -131,14 +167,13 @@ def test_the_gate_has_a_quick_case_of_each_suite_that_needs_no_other_toolchain()
         )
 
 
-def test_the_gate_has_a_fixed_seed_and_all_a_fresh_one_unless_it_resumes(monkeypatch):
+def test_the_gate_has_a_fixed_seed_and_all_a_fresh_one_unless_it_has_failed(monkeypatch):
     monkeypatch.delenv(VARIABLE, raising=False)
     assert current_seed() == GATE_SEED
-    new, last = Record("files", GATE_SEED, ["a", "b"]), Record("files", 7, ["a", "b"], {"a": 1.0})
-    assert search_seed(new, last) == 7
-    others = [None, replace(last, fingerprint="other"), replace(last, planned=["b"])]
-    others.append(replace(last, passed={"a": 1.0, "b": 1.0}))
-    assert len({GATE_SEED, 7, *(search_seed(new, each) for each in others)}) == 2 + len(others)
+    last = Record(7, ["a", "b"], failed={"a": 1.0})
+    assert search_seed(last) == 7
+    others = [None, replace(last, seed=GATE_SEED), replace(last, failed={})]
+    assert len({GATE_SEED, 7, *map(search_seed, others)}) == 2 + len(others)
 
 
 def test_a_sample_has_one_case_of_each_block():
@@ -226,22 +261,6 @@ def test_each_pattern_of_the_data_guards_has_a_file():
     for folder, patterns in DATA_GUARDS.items():
         for pattern in patterns.split():
             assert any((TOP / "tests" / folder).glob(f"test_{pattern}.py")), (folder, pattern)
-
-
-def test_the_fingerprint_follows_every_file(tmp_path):
-    def git(*arguments):
-        identity = "-c", "user.name=a", "-c", "user.email=a@example.com"
-        subprocess.run(["git", *identity, *arguments], cwd=tmp_path, check=True, capture_output=True)
-
-    (tmp_path / "tracked").write_text("first")
-    git("init")
-    git("add", ".")
-    git("commit", "--message=first")
-    fingerprints = {fingerprint_of(tmp_path)}
-    for name in ("tracked", "untracked"):
-        (tmp_path / name).write_text("changed")
-        fingerprints.add(fingerprint_of(tmp_path))
-    assert len(fingerprints) == 3
 
 
 def project():
