@@ -11,7 +11,7 @@ from dataclasses import replace
 from importlib import metadata
 
 from quorumlog.client.admin.describe import ClusterStatus, NodeStatus, cluster_status, node_status
-from quorumlog.client.base.errors import QuorumlogError
+from quorumlog.client.base.errors import PermissionDenied, QuorumlogError, UnknownGroup
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import Link
 from quorumlog.client.connection.tls import Tls
@@ -60,9 +60,12 @@ async def collect(destination: Destination) -> Evidence:
         settings = await _settings(link, given)
     finally:
         await link.close()
+    unchecked = ["former bucket"] if settings is None else []
+    settings = settings or {}
     former = settings.get("tiering.former_buckets", "none")
     is_scarce = any(map(is_disk_low, members))
     has_leader = any(node.role == "leader" for node in members)
+    stopped, has_all_queues = await _stopped_queues(destination) if has_leader else ({}, True)
     return Evidence(
         time_ms=time.time_ns() // 1_000_000,
         version=metadata.version("quorumlog"),
@@ -75,7 +78,8 @@ async def collect(destination: Destination) -> Evidence:
         closed_ports=await _closed([each for node in nodes for each in node.kafka_addresses]),
         table_usage=await asyncio.to_thread(_table_usage, served, tls),
         largest=await _largest(destination) if is_scarce else (),
-        stopped_queues=await _stopped_queues(destination) if has_leader else (),
+        stopped_queues=tuple(sorted(stopped.items())),
+        unchecked=(*unchecked, *(() if has_all_queues else ("queue",))),
         bucket=settings.get("tiering.bucket", "none"),
         former_buckets=() if former == "none" else tuple(former.split(",")),
     )
@@ -95,14 +99,18 @@ async def _as_seen_from_here(link: Link, node: NodeStatus, probes: Iterable[Prob
     return replace(node, http_address=join_address(host_of(node.client_address), split_address(listen)[1]))
 
 
-async def _settings(link: Link, probes: Iterable[Probe]) -> dict[str, str]:
-    """Return a node's settings, or nothing if the caller may not read them."""
+async def _settings(link: Link, probes: Iterable[Probe]) -> dict[str, str] | None:
+    """Return a node's settings, nothing if the caller may not read them, or None if no node has responded."""
     request = service_pb2.DescribeSettingsRequest()
+    settings: dict[str, str] | None = {}
     for probe in (each for each in probes if each.node is not None):
-        with suppress(QuorumlogError):
+        try:
             answer = (await link.call(Target(probe.address), request, _ANSWER_S)).message
+        except QuorumlogError as error:
+            settings = None if error.retriable else settings
+        else:
             return {each.key: each.value for each in answer.settings}
-    return {}
+    return settings
 
 
 async def _largest(destination: Destination) -> tuple[tuple[str, int], ...]:
@@ -117,23 +125,25 @@ async def _largest(destination: Destination) -> tuple[tuple[str, int], ...]:
     return tuple(sorted(sizes.items(), key=lambda each: -each[1])[:_LARGEST])
 
 
-async def _stopped_queues(destination: Destination) -> tuple[tuple[str, str], ...]:
-    """Return the queues that have stopped, with the reasons, as far as the caller may describe them."""
+async def _stopped_queues(destination: Destination) -> tuple[dict[str, str], bool]:
+    """Return the stopped queues that the caller may describe, with the reasons, and whether that is all."""
     stopped: dict[str, str] = {}
     turns = asyncio.Semaphore(_QUEUES_AT_ONCE)
 
     async def examine(name: str) -> None:
-        with suppress(QuorumlogError):
+        with suppress(PermissionDenied, UnknownGroup):
             async with turns:
                 queue = (await client.describe_group(name)).queue
             if queue is not None and queue.stop_reason:
                 stopped[name] = queue.stop_reason
 
-    with suppress(QuorumlogError, TimeoutError):
+    try:
         async with destination.client() as client, asyncio.timeout(_ANSWER_S):
             groups = sorted(await client.list_groups(), key=lambda each: -each.lag)  # in case time runs out
-            await asyncio.gather(*(examine(each.name) for each in groups if each.kind == "queue"))
-    return tuple(sorted(stopped.items()))
+            queues = (examine(each.name) for each in groups if each.kind == "queue")
+            return stopped, not any(await asyncio.gather(*queues, return_exceptions=True))
+    except (QuorumlogError, TimeoutError) as error:
+        return stopped, isinstance(error, QuorumlogError) and not error.retriable
 
 
 async def _probe_external(link: Link, nodes: Sequence[NodeStatus], given: list[str]) -> list[Probe]:

@@ -6,7 +6,10 @@ import re
 
 import pytest
 
-from quorumlog.client import AsyncClient, UnknownPartition
+from quorumlog.client import AsyncClient, Timeout, UnknownPartition
+from quorumlog.command.doctor.checkup import examine
+from quorumlog.command.doctor.evidence import collect
+from quorumlog.command.shell.connection import Destination
 from quorumlog.command.terminal.output import print_table
 from quorumlog.node.service.group.queue import circuit_breaker, queue_partition
 from quorumlog.proto import service_pb2
@@ -140,6 +143,22 @@ async def test_every_view_says_why_a_queue_has_stopped(node, client, cli, monkey
         assert cells_of(await cli("group ls"))[0][2] == "stopped"
         assert cause in (await ask(node, "/group?name=q"))["queue"]["stop_reason"]
         assert (await scrape(node)).value("quorumlog_queue_stopped", group="q") == 1
+
+
+async def test_doctor_says_that_it_could_not_examine_a_queue(node, client, monkeypatch):
+    async def time_out(*_):
+        raise Timeout("request timed out")
+
+    async def outcomes():
+        return [
+            each.outcome for each in examine(await collect(Destination(node.address))) if each.name == "queue"
+        ]
+
+    async with client.queue("mails", group="q") as queue:
+        await queue.send(b"first")
+    assert await outcomes() == []
+    monkeypatch.setattr(type(client), "describe_group", time_out)
+    assert await outcomes() == ["unknown"]
 
 
 def group_named(node):
