@@ -9,7 +9,10 @@ from collections.abc import Iterable, Mapping
 
 INTERNAL = ""  # no program notices it
 
-PYTHON_API = {}
+PYTHON_API = {
+    r".*\.read_key: the default of count was 1000, is None": "`count=1000`",
+    r".*\.AsyncTable: parameter consistency is new and required": INTERNAL,  # only a client makes one
+}
 PROTOS = {}
 OUTPUT = {}
 EVENTS = {}
