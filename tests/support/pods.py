@@ -92,7 +92,7 @@ class Pods:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._observer.close()
-        for container in self._running.values():
+        for container in list(self._running.values()):  # a deletion may end meanwhile
             container.remove(force=True)
         self._network.remove()
         for volume in self._engine.volumes.list(filters={"name": self.project}):
