@@ -58,6 +58,16 @@ async def test_a_new_database_stops_until_the_program_chooses(log, tmp_path, sta
     assert await first_read(log, tmp_path / "new", start, if_missing=choice) == 6
 
 
+@pytest.mark.slow
+async def test_a_worker_that_is_restarted_forever_never_adopts_the_offset(log, tmp_path):
+    """Its joins push the first assignment out of the group's history."""
+    await first_read(log, tmp_path / "old", "latest")
+    await log.commit_offsets("g", {("t", 0): 4})
+    for _ in range(12):
+        with pytest.raises(OffsetsMissing):
+            await first_read(log, tmp_path / "new", "latest")
+
+
 def test_the_blocking_consumer_stops_at_offsets_that_were_committed_without_a_store(tmp_path):
     with quorumlog.open(tmp_path / "log") as log:
         log.create_topic("t")

@@ -73,7 +73,6 @@ def _was_committed(group: pb.DescribeGroupResponse, partition: pb.GroupPartition
     """Return whether a commit has set an offset, rather than the partition's first assignment."""
     if not (group.settings.latest or group.settings.start_time_ms) and offset > partition.start:
         return True
-    # The first assignment stamps the offset with the time of its event, which the history may have dropped.
-    is_in_history = any(each.time_ms < partition.commit_ms for each in group.events)
-    assigned_ms = {each.time_ms for each in group.events if each.kind == "assigned"}
-    return is_in_history and partition.commit_ms not in assigned_ms
+    # The first assignment stamps the offset with the time of its event. If the history has dropped that
+    # event, nobody can tell, so the application has to choose.
+    return all(each.kind != "assigned" or each.time_ms != partition.commit_ms for each in group.events)
