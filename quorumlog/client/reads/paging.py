@@ -117,6 +117,7 @@ class OffsetRead(Read):
     __slots__ = (
         "_began",
         "_end_offset",
+        "_first_offset",
         "beginnings",
         "has_begun",
         "is_exact",
@@ -147,7 +148,7 @@ class OffsetRead(Read):
         self.topic_id = arguments.topic_id(topic_id)
         self.has_begun = False
         self.beginnings: Beginnings | None = None  # set if it raises DeletesMissed
-        self._began = 0
+        self._began, self._first_offset = 0, self.offset
         self._end_offset = 0
 
     def request(self, session: bytes) -> ConsumeRecordsRequest:
@@ -191,7 +192,8 @@ class OffsetRead(Read):
 
     def page(self) -> RecordPage:
         """Return what has been collected, and remember where the next page of this read may begin."""
-        if self._began and self.beginnings is not None and self.offset < self._end_offset:
-            for offset in {self.offset, *(each.offset + 1 for each in self.records[-1:])}:
-                self.beginnings.note((self.topic_id, self.partition or 0, offset), self._began)
+        if self._began and self.beginnings is not None:
+            self.beginnings.leave((self.topic_id, self.partition or 0, self._first_offset))
+            if self.offset < self._end_offset:
+                self.beginnings.arrive((self.topic_id, self.partition or 0, self.offset), self._began)
         return RecordPage(self.records, self.offset, self._end_offset, self.topic_id)

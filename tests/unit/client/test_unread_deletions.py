@@ -335,9 +335,10 @@ def scanned(log, start, **options):
 def test_every_reader_that_resumes_behind_a_removed_tombstone_is_told(compacted):
     log = compacted
     cursor = log.read_key("users", b"bob").cursor
-    offset = log.read_many("users", 0, 1).next_offset
+    offset = log.read_many("users", 0, 2).next_offset
     delete_for_good(log, b"ada")
     log.append("users", b"guest", key=b"bob")
+    assert len(pages_by_offset(log, 0)) >= 2  # these pages end where the resuming readers begin
     for read, position in [
         (pages_by_offset, offset),
         (partial(pages_by_offset, from_node="leader"), offset),  # by a request
