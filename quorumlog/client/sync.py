@@ -80,6 +80,10 @@ from quorumlog.client.connection.endpoints import Route
 from quorumlog.client.connection.tls import Tls
 from quorumlog.client.consumer.consumer import WAIT_MS, AsyncConsumer, count_of
 from quorumlog.client.consumer.cursor import OnGap
+from quorumlog.client.consumer.evidence import (
+    Loop,
+    LoopRef,
+)
 from quorumlog.client.consumer.group.options import Commit, OffsetStore, OnPartitions
 from quorumlog.client.consumer.group.subscription import TopicChoice
 from quorumlog.client.consumer.options import After, Consistency, End
@@ -461,6 +465,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         self._consumer = consumer
         self._handover = consumer._core.handover
         self._evidence = self._handover.evidence
+        self._loop: LoopRef | None = None  # see _RecordLoop
         weakref.finalize(self, _let_go, thread, consumer).atexit = False
         forking.renew_in_children(self)
 
@@ -485,12 +490,11 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
 
     def __iter__(self) -> Iterator[Record[K, V]]:
         forking.notice_fork()
-        if self._consumer._options.group is None:
-            return self
-        # islice() calls iter() on its argument, which must not begin another loop.
-        return iter(self._evidence.begin_loop(self.__next__), None)
+        return self if self._consumer._options.group is None else _RecordLoop(self)
 
     def __next__(self) -> Record[K, V]:
+        if self._loop is not None and self._evidence.loop is not self._loop:
+            self._evidence.change_loop(self._loop)
         while True:
             try:
                 if not self._evidence.needs_check:
@@ -568,7 +572,10 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         `merged`: keep small batches together if the node has merged them. This is the fastest way to read.
         The records of a batch can then differ in their `append_times_ms`.
         """
-        return self._evidence.begin_loop(self._batches(merged))
+        batches = self._batches(merged)
+        if self._consumer._options.group is None:
+            return batches
+        return Loop(self._evidence, batches.__next__, is_resumable=True)
 
     def assignment(self) -> list[TopicPartition]:
         """Return the assigned (topic, partition) pairs."""
@@ -646,7 +653,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         """Have the last record or batch that you received delivered again, because it is not processed.
 
         If you have left a loop over the batch, it is redelivered from the record at which you left. Records
-        that you have committed are not redelivered.
+        that you have committed are not redelivered. With an offset store, all that it lacks are.
         """
         self._thread.run(self._consumer.redeliver(), _read(self._consumer))
 
@@ -670,6 +677,24 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         A time is a datetime, milliseconds since the Unix epoch, or an age such as "-1h30m" or a timedelta.
         """
         return self._thread.run(self._consumer.offsets_for_times(times), _read(self._consumer))
+
+
+class _RecordLoop(Generic[K, V]):
+    """The iterator of a loop over a group's records. A further loop over it, as by islice(), continues it.
+
+    It runs the consumer's own __next__(), because a call around that could lose a record to Ctrl-C.
+    """
+
+    __next__: Callable[[Any], Record[K, V]] = Consumer.__next__
+
+    def __init__(self, owner: Consumer[K, V]) -> None:
+        self._owner = owner  # keeps it from being collected, and so closed
+        self._thread, self._consumer = owner._thread, owner._consumer
+        self._handover, self._evidence = owner._handover, owner._evidence
+        self._loop = self._evidence.watch(self)
+
+    def __iter__(self) -> _RecordLoop[K, V]:
+        return self
 
 
 class KeyConsumer(Surface, Generic[K, V], written_out=("getone", "getmany")):
@@ -936,7 +961,7 @@ class Processor(Surface, Generic[K, V]):
         self._thread.end(self._processor.__aexit__(kind, error, trace), _must_run(self._processor._consumer))
 
     def __iter__(self) -> Iterator[ProcessorBatch[K, V]]:
-        return iter(self._processor._evidence.begin_loop(self.next_batch), None)
+        return Loop(self._processor._evidence, self.__next__)
 
     def __next__(self) -> ProcessorBatch[K, V]:
         batch = self.next_batch()

@@ -41,7 +41,6 @@ from quorumlog.proto.delays import without_hidden_names
 
 if TYPE_CHECKING:
     from quorumlog.client.base.records import Record
-    from quorumlog.client.base.topic_partition import TopicPartition
     from quorumlog.proto.token import Token
 
 
@@ -520,7 +519,7 @@ class OffsetOutOfRange(QuorumlogError):
 
     code = "OFFSET_OUT_OF_RANGE"
     #: In a group: each range of deleted records, as `(partition, first, after)`, like `on_gap`'s arguments.
-    gaps: Sequence[tuple[TopicPartition, int, int]] = ()
+    gaps: Sequence[tuple[tuple[str, int], int, int]] = ()
 
     @property
     def earliest(self) -> int:

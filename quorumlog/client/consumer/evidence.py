@@ -19,7 +19,7 @@ from dataclasses import fields
 from functools import partial
 from itertools import chain, compress, repeat
 from operator import length_hint
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, Self, TypeAlias, TypeVar
 
 from quorumlog.client.base.errors import UncommittedRecords
 from quorumlog.client.base.records import Record, RecordBatch
@@ -28,7 +28,7 @@ from quorumlog.client.base.topic_partition import TopicPartition
 log = logging.getLogger("quorumlog.client")
 
 _Item = TypeVar("_Item")
-_Loop = TypeVar("_Loop")
+LoopRef: TypeAlias = "weakref.ref[Any]"
 
 
 class Traversal:
@@ -64,22 +64,26 @@ class Traversal:
 class Evidence:
     """What the application's loops, over a consumer and over its last batch, say of the records in flight."""
 
-    __slots__ = ("_has_new_loop", "_loop", "is_told", "needs_check", "traversal")
+    __slots__ = ("_is_left", "is_told", "loop", "needs_check", "traversal")
 
     def __init__(self) -> None:
         self.needs_check: object = False  # if false, the next read need not look at anything else here
         self.is_told = False  # a read has raised UncommittedRecords for the records in flight
         self.traversal: Traversal | None = None  # of the batch in flight
-        self._loop: weakref.ref[Any] | None = None
-        self._has_new_loop = False  # so the one before it was left
+        # The loop whose body has the records in flight, even if a call such as getone() has returned them.
+        self.loop: LoopRef | None = None
+        self._is_left = False
 
-    def begin_loop(self, loop: _Loop) -> _Loop:
-        """Note a loop over the consumer. `loop` is an object that Python frees when that loop is left."""
-        if self._loop is not None:
-            self.needs_check = self._has_new_loop = True
+    def watch(self, iterator: object) -> LoopRef:
+        """Return the reference that stands for a loop. Python frees its iterator when the loop is left."""
         # The callback is built in: Python would swallow a Ctrl-C that arrived in a function of ours.
-        self._loop = weakref.ref(loop, partial(setattr, self, "needs_check"))
-        return loop
+        return weakref.ref(iterator, partial(setattr, self, "needs_check"))
+
+    def change_loop(self, loop: LoopRef | None) -> None:
+        """Note that another loop, or none, reads from now on, so the one that has the records was left."""
+        if self.loop is not None:
+            self.needs_check = self._is_left = True
+        self.loop = loop
 
     def begin_batch(self, traversal: Traversal) -> Traversal:
         """Note that the application gets a batch, whose passes `traversal` tracks."""
@@ -91,11 +95,11 @@ class Evidence:
         """The index of the first record in flight that a left loop may not have processed, or None."""
         if self.traversal is not None and (index := self.traversal.left_at) is not None:
             return index
-        return 0 if self._has_new_loop or self._has_loop_ended else None
+        return 0 if self._is_left or self._has_loop_ended else None
 
     @property
     def _has_loop_ended(self) -> bool:
-        return self._loop is not None and self._loop() is None
+        return self.loop is not None and self.loop() is None
 
     def has_seen_batch(self, *, is_first: bool) -> bool:
         """Return whether the application has looped over the whole batch in flight.
@@ -108,22 +112,68 @@ class Evidence:
 
     def settle(self) -> None:
         """Forget the records in flight, because they are processed or will be redelivered."""
-        self.needs_check = self.is_told = self._has_new_loop = False
+        self.needs_check = self.is_told = self._is_left = False
         self.traversal = None
         if self._has_loop_ended:
-            self._loop = None
+            self.loop = None
 
 
-class AsyncLoop(Generic[_Item]):
-    """The iterator of one `async for`. Its step is a slot, not a method, which saves a call for each item."""
+class _Loop(Generic[_Item]):
+    """The iterator of a loop over a consumer or a processor."""
 
-    __slots__ = ("__anext__",)
+    __slots__ = ("__weakref__", "_evidence", "_is_resumable", "_ref", "_step")
 
-    def __init__(self, step: Callable[[], Awaitable[_Item]]) -> None:
-        self.__anext__ = step
+    def __init__(self, evidence: Evidence, step: Callable[[], _Item], *, is_resumable: bool = False) -> None:
+        """`is_resumable`: a further loop over this iterator continues it, as with a generator."""
+        self._evidence = evidence
+        self._step = step
+        self._is_resumable = is_resumable
+        self._ref = evidence.watch(self)
 
-    def __aiter__(self) -> AsyncLoop[_Item]:
+    def _begin(self) -> Self:
+        if not self._is_resumable:
+            self._leave()
         return self
+
+    def _leave(self) -> None:
+        if self._evidence.loop is self._ref:
+            self._evidence.change_loop(None)
+
+
+class Loop(_Loop[_Item]):
+    """The iterator of a `for`."""
+
+    __slots__ = ()
+
+    def __iter__(self) -> Self:
+        return self._begin()
+
+    def __next__(self) -> _Item:
+        if self._evidence.loop is not self._ref:
+            self._evidence.change_loop(self._ref)
+        return self._step()
+
+    def close(self) -> None:
+        """Leave the loop."""
+        self._leave()
+
+
+class AsyncLoop(_Loop[Awaitable[_Item]]):
+    """The iterator of an `async for`."""
+
+    __slots__ = ()
+
+    def __aiter__(self) -> Self:
+        return self._begin()
+
+    def __anext__(self) -> Awaitable[_Item]:
+        if self._evidence.loop is not self._ref:
+            self._evidence.change_loop(self._ref)
+        return self._step()
+
+    async def aclose(self) -> None:
+        """Leave the loop."""
+        self._leave()
 
 
 class TraversedList(list[_Item]):
@@ -211,7 +261,8 @@ def left_loop(offsets: Mapping[TopicPartition, int], redeliver: str) -> Uncommit
     return UncommittedRecords(
         f"a loop was left before its end, so it is unknown whether {_named(offsets)} are processed; after "
         f"such a loop, call commit() if they are, or {redeliver}() to receive them again",
-        hint="break, exceptions, any(), islice() and zip() all leave a loop; reading on redelivers them",
+        hint="break, exceptions, any(), islice() and zip() all leave a loop; commit() covers the whole "
+        "batch, also the records that the loop has not reached",
     )
 
 

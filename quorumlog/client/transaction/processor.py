@@ -156,7 +156,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
             await self._consumer.__aexit__(kind, error, trace)
 
     def __aiter__(self) -> AsyncIterator[ProcessorBatch[K, V]]:
-        return AsyncLoop(self._evidence.begin_loop(self.__anext__))
+        return AsyncLoop(self._evidence, self.__anext__)
 
     async def __anext__(self) -> ProcessorBatch[K, V]:
         try:

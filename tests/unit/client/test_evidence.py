@@ -257,6 +257,72 @@ def test_a_loop_that_the_consumers_own_error_has_ended_leaves_nothing_in_doubt(l
         assert next(iter(consumer)).offset == 3
 
 
+def test_an_inner_loop_does_not_hide_that_the_outer_one_was_left(log):
+    with log.consumer("in", group="g") as consumer:
+        for record in consumer:
+            if record.offset == 5:
+                break
+            if record.offset == 0:
+                consumer.commit()
+                assert len(list(islice(consumer, 2))) == 2
+                consumer.commit()
+        choose(consumer, "catch", NEXT_READS["loop"])
+        assert NEXT_READS["loop"](consumer) == 5
+
+
+def test_a_loop_is_not_blamed_for_what_is_read_after_its_commit(log):
+    with log.consumer("in", group="g") as consumer:
+        kept = iter(consumer)
+        next(kept)
+        consumer.commit()
+        consumer.getone()
+        del kept
+        assert consumer.getone().offset == 2
+
+
+async def test_a_kept_iterator_does_not_hide_that_its_loop_was_left(alog):
+    async with alog.consumer("in", group="g") as consumer:
+        kept = aiter(consumer)
+        await anext(kept)
+        with told():
+            await anext(aiter(kept))
+        async with contextlib.aclosing(consumer.batches()) as batches:
+            assert (await anext(batches)).offsets[0] == 0
+        with told():
+            await consumer.getone()
+        assert (await consumer.getone()).offset == 0
+
+
+def test_a_kept_iterator_of_a_processor_is_no_different_and_outlasts_idleness(log):
+    with log.processor("in", group="g", idle_ms=50) as processor:
+        kept = iter(processor)
+        next(kept)
+        with told("drop"):
+            next(iter(kept))
+        assert sum(map(len, kept)) == COUNT
+        log.append("in", b"more")
+        assert sum(map(len, kept)) == 1
+
+
+@pytest.mark.parametrize("choice", ["catch", "redeliver"])
+def test_a_rolled_back_batch_is_redelivered_from_the_offset_in_the_database(log, tmp_path, choice):
+    offsets = SqlOffsets(lambda: sqlite3.connect(tmp_path / "db"))
+    offsets.create_table()
+    with (
+        contextlib.closing(sqlite3.connect(tmp_path / "db")) as database,
+        log.consumer("in", group="g", offsets=offsets) as consumer,
+    ):
+        for record in consumer.getmany(WAIT_MS):
+            offsets.save(database, record)
+            if record.offset == 1:
+                database.commit()
+            if record.offset == 5:
+                database.rollback()
+                break
+        choose(consumer, choice, four)
+        assert four(consumer)[0].offset == 2
+
+
 def test_a_seek_settles_a_left_loop(log):
     with log.consumer("in", group="g") as consumer:
         loop_to_offset_3(consumer)

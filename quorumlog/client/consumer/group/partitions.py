@@ -469,11 +469,16 @@ class MemberPartitions:
         """Deliver the uncommitted records in flight again, from index `first` on."""
         self._reading.redeliver(first)
 
-    async def confirm_saved(self, first: int) -> None:
-        """Count the records in flight that the offset store has as committed. Raises whatever it does."""
-        assignments = {each: self._assignments[each] for each in self.uncommitted(first)}
-        if self.options.offsets is None or not assignments:
-            return
+    async def first_unprocessed(self, left_at: int) -> int:
+        """Return the index from which the records in flight are in doubt, unless they are committed.
+
+        An offset store knows better than the loop: a rollback also undoes the records before `left_at`. So
+        the records that it has count as committed, and all others are in doubt. Raises whatever it does.
+        """
+        if self.options.offsets is None:
+            return left_at
+        if not (assignments := {each: self._assignments[each] for each in self.uncommitted()}):
+            return 0
         claims = {each: _claim_of(assignment) for each, assignment in assignments.items()}
         try:
             stored = await self._stored(self.options.offsets, claims)
@@ -483,6 +488,7 @@ class MemberPartitions:
             self._reading.confirm(
                 {each: stored[each] for each in _kept(assignments, self._assignments) if each in stored}
             )
+        return 0
 
     def positions(self) -> dict[TopicPartition, tuple[_Assignment, int]]:
         """Return the positions to rewind to if an at-most-once commit fails; {} in other commit modes."""
