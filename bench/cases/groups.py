@@ -145,6 +145,7 @@ async def processing(run: Run) -> Sequence[Result]:
                     for record in records:
                         await producer.submit(results, record.value)
                     count += len(records)
+                await consumer.commit()
             return Sample(_RECORDS / (time.perf_counter() - began_s))
 
         series = await run.in_turn({ours.name: exactly_once, "consumer and producer": plain})

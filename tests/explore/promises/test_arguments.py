@@ -65,6 +65,8 @@ USUAL: dict[str, Any] = {
     "dry_run": False,
     "topic_id": None,
     "strict": False,
+    "tombstone": None,
+    "abandon_objects": False,
     "places": None,
     "times": {PLACE: 0},
     "node": "n1",

@@ -100,6 +100,7 @@ async def test_a_repeated_batch_raises_and_the_next_read_continues(log, monkeypa
         assert await consumer.position("t", 0) == COUNT
         await write(log)
         assert await read(consumer, way=way) == list(range(COUNT, 2 * COUNT))
+        await consumer.close()
 
 
 @pytest.mark.parametrize("way", [many, batch])
@@ -160,6 +161,7 @@ async def test_a_seek_repeats_records(log, options):
         await read(consumer)
         await consumer.seek("t", 0, 3)
         assert await read(consumer, COUNT - 3) == list(range(3, COUNT))
+        await consumer.close()
 
 
 async def test_a_reverse_read_descends_and_repeats_records_after_a_seek(log):

@@ -87,6 +87,7 @@ def test_a_group_never_commits_the_record_that_a_thread_is_taking(log, read):
         for switch in switches(*READING):
             taken = switch.run(partial(read, consumer), lambda: processed.append(on_loop(done)[PARTITION]))
             assert max(processed) <= taken[0] == on_loop(done)[PARTITION]
+        consumer.commit()
 
 
 def test_a_partition_is_paused_after_the_last_record_that_a_thread_took(log):

@@ -81,6 +81,7 @@ def consume_after_trim(log, **options):
 def process(log, **options):
     with log.processor("t", group="g", **options) as processor:
         assert len(list(next(processor))) == 4
+        processor.commit()
 
 
 def work(log, **options):

@@ -93,7 +93,7 @@ async def test_a_page_ends_at_its_size_limit(log, monkeypatch):
     monkeypatch.setattr(paging, "PAGE_BYTES", 1)
     for _ in range(6):
         await log.append("t", bytes(1_000_000), KEY)
-    page = await log.read_key("t", KEY)
+    page = await log.read_key("t", KEY, count=10)
     assert 0 < len(page) < 6
     assert not page.caught_up
 

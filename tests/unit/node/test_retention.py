@@ -219,7 +219,7 @@ async def test_a_client_begins_where_the_log_does_unless_it_asked_for_an_offset(
     earliest = await move_start(node)
 
     async def before(
-        _: Locator, topic: str, wanted: list[tuple[int, StartAt]], *others: object
+        _: Locator, topic: str, wanted: list[tuple[int, StartAt]], *others: object, is_final: bool
     ) -> tuple[list[int], Token]:
         """Respond as if the log still began at 0 and had 25 records."""
         return [25 if where == LATEST else where.offset or 0 for _, where in wanted], NO_TOKEN
