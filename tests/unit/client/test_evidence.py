@@ -293,6 +293,20 @@ async def test_a_kept_iterator_does_not_hide_that_its_loop_was_left(alog):
         assert (await consumer.getone()).offset == 0
 
 
+@pytest.mark.parametrize("read", ["getone", "getmany", "getbatch"])
+async def test_a_loop_inside_an_abandoned_generator_was_left(alog, read):
+    async def passed_on(records):
+        async for record in records:
+            yield record
+
+    async with alog.consumer("in", group="g") as consumer:
+        async for _ in passed_on(passed_on(consumer)):
+            break
+        with told():
+            await getattr(consumer, read)()
+        assert (await consumer.getone()).offset == 0
+
+
 def test_a_kept_iterator_of_a_processor_is_no_different_and_outlasts_idleness(log):
     with log.processor("in", group="g", idle_ms=50) as processor:
         kept = iter(processor)
