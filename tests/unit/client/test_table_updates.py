@@ -160,3 +160,14 @@ async def test_a_tables_files_keep_no_redacted_value(log, tmp_path, monkeypatch,
     async with log.table("t", store=path) as table:
         assert (await table.get(KEY), await table.get(b"alan")) == (None, b"kept")
         assert not is_legible()
+
+
+async def test_a_table_that_closes_right_after_a_redaction_erases_its_file(log, tmp_path):
+    path, secret = tmp_path / "table.db", b"1 Main Street"
+    await log.append("t", secret, KEY)
+    async with log.table("t", store=path):
+        pass
+    assert secret in path.read_bytes()
+    async with log.table("t", store=path):
+        await log.redact_key("t", KEY)
+    assert not any(secret in each.read_bytes() for each in tmp_path.glob("table.db*"))
