@@ -80,7 +80,8 @@ def gaps_error(
     error = (errors.RecordLost if cause.is_lost else errors.RecordTrimmed)(
         options.describe_gap(*gaps[0]) + (f"; so were {', '.join(others)}" if others else ""),
         metadata={**cause.metadata, "topic": gaps[0].partition.topic, "first": str(gaps[0].first)},
-        hint="the group now continues after them; to skip such records without an error, pass on_gap",
+        hint="the group now continues after them, so rebuild any state that needed them, such as a copy "
+        "whose keys they may have deleted; to skip such records without an error, pass on_gap",
     )
     error.gaps = tuple(gaps)
     return error
