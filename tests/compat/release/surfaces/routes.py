@@ -12,7 +12,7 @@ from starlette.applications import Starlette
 from starlette.routing import Route
 
 
-def _print_routes(_application: Starlette, routes: Sequence[Route]) -> None:
+def _print_routes(_application: Starlette, routes: Sequence[Route], **_others: object) -> None:
     paths = (f"{method} {route.path}" for route in routes for method in route.methods)
     print(
         json.dumps([re.sub(r"{\w+", "{", each) for each in paths]), flush=True
