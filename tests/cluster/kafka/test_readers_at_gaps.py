@@ -162,6 +162,7 @@ def group_member(read):
             read.begin()
             member.resume()
         eventually(has_all)
+        member.commit()
     for first, end in gaps:
         assert range(first, read.resumes_at(end)) == MISSING[read.kind]
 

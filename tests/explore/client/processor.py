@@ -11,7 +11,9 @@ import asyncio
 from collections import defaultdict
 from contextlib import suppress
 
-from quorumlog.client import UnknownGroup
+import pytest
+
+from quorumlog.client import UncommittedRecords, UnknownGroup
 from quorumlog.client.connection.link import lost
 from quorumlog.client.consumer.group.partitions import MemberPartitions
 from quorumlog.client.transaction.batch_run import BatchRun
@@ -101,18 +103,27 @@ class Program:
     async def _loop(self, idle_ms=None):
         count = self._random.choice([1, 3, 7, 1000])
         options = {"session_timeout_ms": SESSION_MS, "idle_ms": idle_ms, "max_records": count}
-        with suppress(Crash):
+        has_left = False
+        try:
             async with self._log.processor("a", group="g", **options) as processor:
                 async for batch in processor:
                     for record in batch:
-                        if self._happens(0.3 / (len(batch) + 10)):
+                        if has_left := self._happens(0.3 / (len(batch) + 10)):
                             break
                         self._send(record, batch)
                     await self._meet_mishap()
                     if self._happens(0.05):
                         processor.drop()
                     elif self._happens(0.02):
+                        has_left = True
                         break
+                    elif has_left:
+                        with pytest.raises(UncommittedRecords):
+                            await processor.next_batch()
+        except UncommittedRecords:
+            assert has_left, "no loop was left"
+        except Crash:
+            pass
 
     async def _process(self, idle_ms=None):
         async def handle(record, results):

@@ -378,6 +378,7 @@ async def test_after_a_failover_the_partitions_of_a_dead_member_are_waited_for(l
         processor._consumer._membership._stream.abort()
         batch = await soon(processor.next_batch())
         assert [record.offset for record in batch] == ALL
+        await processor.commit()
 
 
 # A blocked event loop, and stalls. A session lasts at least a second.
@@ -440,6 +441,7 @@ def test_a_member_that_finishes_records_is_not_stalled(sync_log, way):
     elif way == "processor":
         with sync_log.processor("in", **IMPATIENT) as processor:
             list(map(handle, processor.next_batch()))
+            processor.commit()
     else:
         with sync_log.consumer("in", on_lost=lost.extend, **IMPATIENT) as consumer:
             for record in consumer:

@@ -228,7 +228,9 @@ async def test_starting_takes_as_many_calls_for_many_partitions_and_topics_as_fo
                 own = options | ({"group": prefix} if "group" in options else {})
                 async with client.consumer(*names, **own) as consumer:
                     await take(consumer, topics)
-                    return Counter(type(each.args[1]).__name__ for each in call.call_args_list)
+                    calls = Counter(type(each.args[1]).__name__ for each in call.call_args_list)
+                    await consumer.close()
+        return calls
 
     assert await calls_to_read("wide", 1, 1000) == await calls_to_read("narrow", 1, 1)
     if "group" not in options:  # a member also describes each of its topics
