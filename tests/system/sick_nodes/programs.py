@@ -76,7 +76,11 @@ async def processor(probe: Probe, client: Any) -> Steps:
             batch = await probe.call(opened.next_batch)
             numbers = [int(record.value) for record in batch]
             batch.send(OUTPUT, b"result")
-            yield numbers[0]  # it advances only if the previous batch was committed
+            try:
+                yield numbers[0]  # it advances only if the previous batch was committed
+            except BaseException:
+                opened.drop()
+                raise
 
 
 async def latest(probe: Probe, client: Any) -> Steps:
