@@ -6,6 +6,7 @@ import os
 import sys
 import traceback
 from contextlib import contextmanager
+from itertools import islice
 from types import FunctionType
 
 from quorumlog import client as api
@@ -124,8 +125,9 @@ def groups(client, name):
     consumer = client.consumer(name, group=name, commit="manual")
     consumer.start()
     consumer.subscribe([name])
-    consumer.getone()
+    next(islice(iter(consumer), 1))
     consumer.commit()
+    consumer.redeliver()
     consumer.getone()
     with client.transaction() as transaction:
         transaction.commit(consumer)
@@ -159,6 +161,8 @@ def processing(client, name):
     output = client.create_topic(f"{name}-output").name
     with client.processor(name, group=name, max_records=1) as processor:
         processor.next_batch()
+        processor.drop()
+        next(processor)
         processor.drop()
         for record in (batch := next(iter(processor))):
             batch.send(output, record.value)

@@ -25,7 +25,7 @@ _NO_SUCH: Final = Reason.UNKNOWN_TOPIC, Reason.TOPIC_REPLACED, Reason.UNKNOWN_PA
 _NATIVE: Final = (  # no Kafka request can cause these
     *(Reason.MEMBERSHIP_REFUSED, Reason.TRANSFER_FAILED, Reason.UNKNOWN_NODE, Reason.GUARD_FAILED),
     *(Reason.ALREADY_DONE, Reason.GROUP_EXISTS, Reason.TRANSACTION_TOO_LARGE, Reason.WRONG_CLUSTER),
-    Reason.NO_RECORD,
+    *(Reason.NO_RECORD, Reason.DELETES_MISSED),
 )
 
 # Requests about partitions: Produce, Fetch, ListOffsets.

@@ -236,9 +236,9 @@ async def test_a_group_passes_a_gap_at_the_end_of_a_partition(tiered):
             try:
                 await consumer.getmany(20)
             except RecordLost as error:
-                gaps.append(error.metadata["partition"])
+                gaps.extend(partition for (_, partition), _, _ in error.gaps)
             await consumer.commit()
             return not (await tiered.log.describe_group("g")).lag
 
         await until(has_no_lag, units=20)
-    assert gaps.count("1") == 1
+    assert gaps.count(1) == 1
