@@ -24,7 +24,7 @@ from collections.abc import (
 from contextlib import contextmanager, suppress
 from functools import partial
 from types import TracebackType
-from typing import Any, Generic, Literal, Protocol, TypeVar, overload
+from typing import Any, Generic, Literal, Protocol, TypeVar, cast, overload
 
 from quorumlog.client.admin.comparing import Comparison, SegmentSum
 from quorumlog.client.admin.describe import (
@@ -685,7 +685,7 @@ class _RecordLoop(Generic[K, V]):
     It runs the consumer's own __next__(), because a call around that could lose a record to Ctrl-C.
     """
 
-    __next__: Callable[[Any], Record[K, V]] = Consumer.__next__
+    __next__ = cast(Any, Consumer.__next__)
 
     def __init__(self, owner: Consumer[K, V]) -> None:
         self._owner = owner  # keeps it from being collected, and so closed
@@ -693,7 +693,7 @@ class _RecordLoop(Generic[K, V]):
         self._handover, self._evidence = owner._handover, owner._evidence
         self._loop = self._evidence.watch(self)
 
-    def __iter__(self) -> _RecordLoop[K, V]:
+    def __iter__(self) -> Iterator[Record[K, V]]:
         return self
 
 

@@ -57,11 +57,11 @@ async def collect(destination: Destination) -> Evidence:
             *(_as_seen_from_here(link, node, (*given, *others)) for node in nodes if node.http_address)
         )
         answers = await asyncio.gather(*(asyncio.to_thread(_ready, node, tls) for node in served))
-        settings = await _settings(link, given)
+        found_settings = await _settings(link, given)
     finally:
         await link.close()
-    unchecked = ["former bucket"] if settings is None else []
-    settings = settings or {}
+    unchecked = ["former bucket"] if found_settings is None else []
+    settings = found_settings or {}
     former = settings.get("tiering.former_buckets", "none")
     is_scarce = any(map(is_disk_low, members))
     has_leader = any(node.role == "leader" for node in members)
@@ -93,7 +93,7 @@ async def _as_seen_from_here(link: Link, node: NodeStatus, probes: Iterable[Prob
     if not node.external_address or not is_loopback(node.http_address) or is_loopback(node.client_address):
         return node
     settings = await _settings(link, (each for each in probes if each.address == node.client_address))
-    listen = settings.get("http.listen", "")
+    listen = (settings or {}).get("http.listen", "")
     if not listen or is_loopback(listen):
         return node
     return replace(node, http_address=join_address(host_of(node.client_address), split_address(listen)[1]))
