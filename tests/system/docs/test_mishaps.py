@@ -121,7 +121,7 @@ def test_no_record_is_deleted_without_a_majority(reader):
     reader.run("for t in clicks orders; do quorumlog topic create $t && quorumlog produce $t a b c; done")
     leader, follower = reader.nodes.wait_for_leader(), reader.nodes.followers()[0]
     reader.nodes.kill_all(leader, follower)
-    pasted = [("retention", part) for part in ("topic trim", "quorumlog redact")]
+    pasted = [("retention", part) for part in ("topic trim", "redact orders", "redact users")]
     with ThreadPoolExecutor() as pool:  # each waits for a leader until its timeout
         list(pool.map(lambda each: reader.fails(*each), [*pasted, ("tiered-storage", "tiering adopt")]))
     reader.nodes.start(leader, follower)
