@@ -31,6 +31,7 @@ from quorumlog.proto.features import Feature
 from tests.compat.golden import HERE, make_states
 from tests.compat.previous import RELEASES, records, shop
 from tests.compat.previous.build import Build, released_build
+from tests.support.keys import write_keys
 from tests.support.nodes import NodeCluster
 from tests.support.object_store import Seaweed
 from tests.support.releases import CLI
@@ -87,6 +88,21 @@ with client.producer() as producer:
         time.sleep(0.1)
     producer.send("orders", b"tea")
 """
+KEY_GUARDS = """
+client.create_topic("stock", key_guards=True)
+for key in (b"tea", b"coffee"):
+    client.append("stock", b"10", key=key)
+for value in (b"9", b"refused"):  # the first passes the write of another key, and makes the second fail
+    try:
+        with client.transaction() as transaction:
+            transaction.expect_unchanged("stock", key=b"tea", offset=1)
+            transaction.send("stock", value, key=b"tea")
+    except quorumlog.GuardFailed:
+        assert value == b"refused"
+client.append("stock", b"8", key=b"coffee")
+"""
+# Its job is still delayed in the fixture, and due in every test.
+SHOP = f"runpy.run_path({shop.__file__!r})['fill'](client, delay='1m')"
 SEND = "with client.producer() as producer:\n    for topic in {0!r}:\n        producer.send(topic, {1!r})"
 
 
@@ -173,6 +189,28 @@ def lost_gap(build: Build, out: Path, *, keeps_segment: bool) -> None:
     """
     with _started(build, str(out / "data"), f"keeps_segment = {keeps_segment}\n{LOST_GAP}", {}) as writer:
         _finish(writer)
+
+
+def hidden_jobs(build: Build, out: Path) -> None:
+    """An embedded log with the jobs of make_hidden_jobs.py, and its backup in the folder `backups`."""
+    build.python(str(HERE / "make_hidden_jobs.py"), str(out / "data"))
+    build.python(*CLI, "backup", "create", str(out / "backups"), "--data", str(out / "data"))
+
+
+def key_guards(build: Build, out: Path) -> None:
+    """An embedded log with KEY_GUARDS. It was killed, so a replay must decide each guard again."""
+    with _started(build, str(out / "data"), KEY_GUARDS, {"log.segment_bytes": "128KiB"}) as writer:
+        assert writer.stdout.readline() == "done\n"
+        os.killpg(writer.pid, signal.SIGKILL)
+
+
+def encrypted(build: Build, out: Path) -> None:
+    """A closed embedded log with only the shop's data, encrypted with the key in the file `keys`."""
+    settings = {**SETTINGS, "encryption.key_file": write_keys(out / "keys", bytes(range(32)))}
+    with _started(build, str(out / "data"), SHOP, settings) as writer:
+        assert writer.stdout.readline() == "done\n"
+        eventually(lambda: list(out.rglob("*.data")), "there is an archive file", 90)
+        writer.communicate()
 
 
 def time_ahead(build: Build, out: Path) -> None:
@@ -277,8 +315,8 @@ def _run(build: Build, nodes: NodeCluster, *lines: str) -> None:
 def _filled(build: Build, target: str, data: Path) -> Iterator[Popen[str]]:
     has_shop = Feature.GROUPS.is_in(build.level)
     code = f"runpy.run_path({records.__file__!r})['fill'](client)\n"
-    if has_shop:  # its job is still delayed in the fixture, and due in every test
-        code += f"runpy.run_path({shop.__file__!r})['fill'](client, delay='1m')"
+    if has_shop:
+        code += SHOP
     with _started(build, target, code) as writer:
         assert writer.stdout.readline() == "done\n"
         if has_shop:
@@ -321,6 +359,9 @@ FIXTURES: dict[str, Callable[[Build, Path], None]] = {
     "0.1.1/time-ahead": time_ahead,
     "0.2.0/size-limit": size_limit,
     "0.4.0/restored": restored,
+    "0.8.0/hidden-jobs": hidden_jobs,
+    **{f"{version}/key-guards": key_guards for version in ("0.8.0", "0.9.0")},
+    **{f"{version}/encrypted": encrypted for version in VERSIONS[VERSIONS.index("0.8.0") :]},
     "0.8.0/without-id": partial(without_id, has_follower=False),
     "0.8.0/id-at-follower": partial(without_id, has_follower=True),
 }

@@ -14,6 +14,7 @@ from quorumlog.proto.features import Feature
 from tests.compat.golden import HERE, level_of, unpack, unpack_cluster, versions_with
 from tests.compat.golden.make_release import FIXTURES
 from tests.compat.previous import records, shop
+from tests.support.keys import files_with
 from tests.support.nodes import StartCluster
 from tests.support.waiting import eventually
 
@@ -73,6 +74,28 @@ def test_an_embedded_log_opens(fixture: str, tmp_path: Path) -> None:
     run("verify", data)
     with quorumlog.open(data) as log:
         check(log, fixture, tmp_path)
+    run("verify", data)
+
+
+@pytest.mark.slow
+@each_fixture("encrypted")
+def test_an_encrypted_log_opens_with_its_key(fixture: str, tmp_path: Path) -> None:
+    data = unpack(fixture, tmp_path) / "data"
+    assert files_with(data, b"table 4") == []
+    run("verify", data)
+    with quorumlog.open(data, settings={"encryption.key_file": str(tmp_path / "keys")}) as log:
+        shop.resume(log, is_due=True)
+    assert files_with(data, b"table 4") == []
+
+
+@each_fixture("key-guards")
+def test_a_replay_decides_each_key_guard_as_its_release_did(fixture: str, tmp_path: Path) -> None:
+    data = unpack(fixture, tmp_path) / "data"
+    assert files_with(data, b"refused")
+    assert not list(data.rglob("*.state"))
+    with quorumlog.open(data) as log:
+        log.append("stock", b"7", key=b"tea")
+        assert values(log, "stock") == {0: b"10", 1: b"10", 2: b"9", 3: b"8", 4: b"7"}
     run("verify", data)
 
 
