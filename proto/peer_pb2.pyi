@@ -73,7 +73,7 @@ class PeerMessage(_message.Message):
     def __init__(self, term: _Optional[int] = ..., hello: _Optional[_Union[Hello, _Mapping]] = ..., hello_refused: _Optional[_Union[HelloRefused, _Mapping]] = ..., request_vote: _Optional[_Union[RequestVote, _Mapping]] = ..., vote: _Optional[_Union[Vote, _Mapping]] = ..., append_entries: _Optional[_Union[AppendEntries, _Mapping]] = ..., append_reply: _Optional[_Union[AppendReply, _Mapping]] = ..., stale_term: _Optional[_Union[StaleTerm, _Mapping]] = ..., pre_vote: _Optional[_Union[PreVote, _Mapping]] = ..., pre_vote_reply: _Optional[_Union[PreVoteReply, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., read_index: _Optional[_Union[ReadIndex, _Mapping]] = ..., read_index_reply: _Optional[_Union[ReadIndexReply, _Mapping]] = ..., install_snapshot: _Optional[_Union[InstallSnapshot, _Mapping]] = ..., snapshot_reply: _Optional[_Union[SnapshotReply, _Mapping]] = ..., fetch_segment: _Optional[_Union[FetchSegment, _Mapping]] = ..., segment_chunk: _Optional[_Union[SegmentChunk, _Mapping]] = ..., hold_files: _Optional[_Union[HoldFiles, _Mapping]] = ..., files_held: _Optional[_Union[FilesHeld, _Mapping]] = ..., confirmations: _Optional[_Union[Confirmations, _Mapping]] = ..., check_space: _Optional[_Union[CheckSpace, _Mapping]] = ..., check_space_reply: _Optional[_Union[CheckSpaceReply, _Mapping]] = ..., check_links: _Optional[_Union[CheckLinks, _Mapping]] = ..., check_links_reply: _Optional[_Union[CheckLinksReply, _Mapping]] = ..., echo: _Optional[_Union[Echo, _Mapping]] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("protocol", "cluster_id", "group", "node_id", "directory_id", "session", "configuration", "feature_level_max", "incarnation", "durable_index", "birth_id", "listeners", "logged_birth_id", "dialled", "is_voter", "takes_short", "release")
+    __slots__ = ("protocol", "cluster_id", "group", "node_id", "directory_id", "session", "configuration", "feature_level_max", "incarnation", "durable_index", "birth_id", "listeners", "logged_birth_id", "dialled", "is_voter", "release")
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
@@ -89,7 +89,6 @@ class Hello(_message.Message):
     LOGGED_BIRTH_ID_FIELD_NUMBER: _ClassVar[int]
     DIALLED_FIELD_NUMBER: _ClassVar[int]
     IS_VOTER_FIELD_NUMBER: _ClassVar[int]
-    TAKES_SHORT_FIELD_NUMBER: _ClassVar[int]
     RELEASE_FIELD_NUMBER: _ClassVar[int]
     protocol: int
     cluster_id: bytes
@@ -106,9 +105,8 @@ class Hello(_message.Message):
     logged_birth_id: bytes
     dialled: str
     is_voter: bool
-    takes_short: bool
     release: str
-    def __init__(self, protocol: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., group: _Optional[int] = ..., node_id: _Optional[str] = ..., directory_id: _Optional[bytes] = ..., session: _Optional[int] = ..., configuration: _Optional[int] = ..., feature_level_max: _Optional[int] = ..., incarnation: _Optional[int] = ..., durable_index: _Optional[int] = ..., birth_id: _Optional[bytes] = ..., listeners: _Optional[_Iterable[_Union[Listener, _Mapping]]] = ..., logged_birth_id: _Optional[bytes] = ..., dialled: _Optional[str] = ..., is_voter: bool = ..., takes_short: bool = ..., release: _Optional[str] = ...) -> None: ...
+    def __init__(self, protocol: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., group: _Optional[int] = ..., node_id: _Optional[str] = ..., directory_id: _Optional[bytes] = ..., session: _Optional[int] = ..., configuration: _Optional[int] = ..., feature_level_max: _Optional[int] = ..., incarnation: _Optional[int] = ..., durable_index: _Optional[int] = ..., birth_id: _Optional[bytes] = ..., listeners: _Optional[_Iterable[_Union[Listener, _Mapping]]] = ..., logged_birth_id: _Optional[bytes] = ..., dialled: _Optional[str] = ..., is_voter: bool = ..., release: _Optional[str] = ...) -> None: ...
 
 class Listener(_message.Message):
     __slots__ = ("name", "address")

@@ -22,8 +22,6 @@ GROUP_REQUESTS_MAX: Final = 256
 # A group takes no further request once it has this size, which is also that of a full Raft entry.
 GROUP_FULL_BYTES: Final = 256 * 1024
 GROUP_BYTES_MAX: Final = 2 * GROUP_FULL_BYTES
-# Initial metadata of a leader that accepts a MessageGroup on a relayed Log/ProduceStream. 0.8.0 reads it.
-ACCEPTS_GROUPS: Final = "x-accepts-groups"
 # Request metadata from a follower: its name for the client's produce stream that the call serves.
 STREAM_ID: Final = "x-stream-id"
 # Error metadata of BUSY: the group only waits for its quota, and its stream keeps its place in the queue.

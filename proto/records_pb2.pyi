@@ -131,7 +131,7 @@ class ConsumeRecordsRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., from_start: bool = ..., from_end: bool = ..., from_time_ms: _Optional[int] = ..., max_records: _Optional[int] = ..., max_wait_ms: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., allow_stale: bool = ..., topic_id: _Optional[int] = ..., exact: bool = ..., single_partition: bool = ..., with_append_times: bool = ..., linearizable: bool = ..., require_current: bool = ..., all_partitions: bool = ..., cursor: _Optional[str] = ..., until_end: bool = ..., key: _Optional[bytes] = ..., reverse: bool = ..., allow_missed_deletes: bool = ...) -> None: ...
 
 class ConsumeRecordsResponse(_message.Message):
-    __slots__ = ("records", "next_offset", "start_offset", "end_offset", "token", "topic_id", "partition_count", "has_append_times", "cursor", "caught_up", "key", "in_log_order", "deletes_since")
+    __slots__ = ("records", "next_offset", "start_offset", "end_offset", "token", "topic_id", "partition_count", "cursor", "caught_up", "key", "in_log_order", "deletes_since")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     START_OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -139,7 +139,6 @@ class ConsumeRecordsResponse(_message.Message):
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_COUNT_FIELD_NUMBER: _ClassVar[int]
-    HAS_APPEND_TIMES_FIELD_NUMBER: _ClassVar[int]
     CURSOR_FIELD_NUMBER: _ClassVar[int]
     CAUGHT_UP_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
@@ -152,10 +151,9 @@ class ConsumeRecordsResponse(_message.Message):
     token: bytes
     topic_id: int
     partition_count: int
-    has_append_times: bool
     cursor: str
     caught_up: bool
     key: bytes
     in_log_order: bool
     deletes_since: bytes
-    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., token: _Optional[bytes] = ..., topic_id: _Optional[int] = ..., partition_count: _Optional[int] = ..., has_append_times: bool = ..., cursor: _Optional[str] = ..., caught_up: bool = ..., key: _Optional[bytes] = ..., in_log_order: bool = ..., deletes_since: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., token: _Optional[bytes] = ..., topic_id: _Optional[int] = ..., partition_count: _Optional[int] = ..., cursor: _Optional[str] = ..., caught_up: bool = ..., key: _Optional[bytes] = ..., in_log_order: bool = ..., deletes_since: _Optional[bytes] = ...) -> None: ...

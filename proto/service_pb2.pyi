@@ -94,7 +94,7 @@ class RequestTraces(_message.Message):
     def __init__(self, traces: _Optional[_Iterable[_Union[BatchTrace, _Mapping]]] = ...) -> None: ...
 
 class TopicBatch(_message.Message):
-    __slots__ = ("topic", "partition", "header", "body", "expected_end", "has_largest_timestamp", "is_kafka", "topic_id", "partition_count", "is_well_formed", "read")
+    __slots__ = ("topic", "partition", "header", "body", "expected_end", "has_largest_timestamp", "is_kafka", "topic_id", "partition_count", "is_well_formed")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     HEADER_FIELD_NUMBER: _ClassVar[int]
@@ -105,7 +105,6 @@ class TopicBatch(_message.Message):
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_COUNT_FIELD_NUMBER: _ClassVar[int]
     IS_WELL_FORMED_FIELD_NUMBER: _ClassVar[int]
-    READ_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     header: _batch_pb2.BatchHeader
@@ -116,24 +115,21 @@ class TopicBatch(_message.Message):
     topic_id: int
     partition_count: int
     is_well_formed: bool
-    read: ReadValue
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., header: _Optional[_Union[_batch_pb2.BatchHeader, _Mapping]] = ..., body: _Optional[bytes] = ..., expected_end: _Optional[int] = ..., has_largest_timestamp: bool = ..., is_kafka: bool = ..., topic_id: _Optional[int] = ..., partition_count: _Optional[int] = ..., is_well_formed: bool = ..., read: _Optional[_Union[ReadValue, _Mapping]] = ...) -> None: ...
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., header: _Optional[_Union[_batch_pb2.BatchHeader, _Mapping]] = ..., body: _Optional[bytes] = ..., expected_end: _Optional[int] = ..., has_largest_timestamp: bool = ..., is_kafka: bool = ..., topic_id: _Optional[int] = ..., partition_count: _Optional[int] = ..., is_well_formed: bool = ...) -> None: ...
 
 class ProduceResponse(_message.Message):
-    __slots__ = ("results", "correlation", "sync_policy", "throttled_ms", "base_offsets", "accepts_packed")
+    __slots__ = ("results", "correlation", "sync_policy", "throttled_ms", "base_offsets")
     RESULTS_FIELD_NUMBER: _ClassVar[int]
     CORRELATION_FIELD_NUMBER: _ClassVar[int]
     SYNC_POLICY_FIELD_NUMBER: _ClassVar[int]
     THROTTLED_MS_FIELD_NUMBER: _ClassVar[int]
     BASE_OFFSETS_FIELD_NUMBER: _ClassVar[int]
-    ACCEPTS_PACKED_FIELD_NUMBER: _ClassVar[int]
     results: _containers.RepeatedCompositeFieldContainer[ProduceResult]
     correlation: int
     sync_policy: _entry_pb2.SyncPolicy
     throttled_ms: int
     base_offsets: _containers.RepeatedScalarFieldContainer[int]
-    accepts_packed: bool
-    def __init__(self, results: _Optional[_Iterable[_Union[ProduceResult, _Mapping]]] = ..., correlation: _Optional[int] = ..., sync_policy: _Optional[_Union[_entry_pb2.SyncPolicy, str]] = ..., throttled_ms: _Optional[int] = ..., base_offsets: _Optional[_Iterable[int]] = ..., accepts_packed: bool = ...) -> None: ...
+    def __init__(self, results: _Optional[_Iterable[_Union[ProduceResult, _Mapping]]] = ..., correlation: _Optional[int] = ..., sync_policy: _Optional[_Union[_entry_pb2.SyncPolicy, str]] = ..., throttled_ms: _Optional[int] = ..., base_offsets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ProduceResult(_message.Message):
     __slots__ = ("base_offset", "append_time_ms", "raft_term", "duplicate", "failure", "token", "is_skipped")
@@ -223,14 +219,13 @@ class JobSettle(_message.Message):
     def __init__(self, group_id: _Optional[int] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., granted_at: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class TransactGuard(_message.Message):
-    __slots__ = ("topic", "topic_id", "partition", "next_offset", "key", "partition_count", "read", "newest")
+    __slots__ = ("topic", "topic_id", "partition", "next_offset", "key", "partition_count", "newest")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     PARTITION_COUNT_FIELD_NUMBER: _ClassVar[int]
-    READ_FIELD_NUMBER: _ClassVar[int]
     NEWEST_FIELD_NUMBER: _ClassVar[int]
     topic: str
     topic_id: int
@@ -238,9 +233,8 @@ class TransactGuard(_message.Message):
     next_offset: int
     key: bytes
     partition_count: int
-    read: ReadValue
     newest: NewestRecord
-    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., next_offset: _Optional[int] = ..., key: _Optional[bytes] = ..., partition_count: _Optional[int] = ..., read: _Optional[_Union[ReadValue, _Mapping]] = ..., newest: _Optional[_Union[NewestRecord, _Mapping]] = ...) -> None: ...
+    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., next_offset: _Optional[int] = ..., key: _Optional[bytes] = ..., partition_count: _Optional[int] = ..., newest: _Optional[_Union[NewestRecord, _Mapping]] = ...) -> None: ...
 
 class NewestRecord(_message.Message):
     __slots__ = ("partition", "offset", "append_time_ms", "or_tombstone")
@@ -253,16 +247,6 @@ class NewestRecord(_message.Message):
     append_time_ms: int
     or_tombstone: bool
     def __init__(self, partition: _Optional[int] = ..., offset: _Optional[int] = ..., append_time_ms: _Optional[int] = ..., or_tombstone: bool = ...) -> None: ...
-
-class ReadValue(_message.Message):
-    __slots__ = ("partition", "offset", "redacted_at")
-    PARTITION_FIELD_NUMBER: _ClassVar[int]
-    OFFSET_FIELD_NUMBER: _ClassVar[int]
-    REDACTED_AT_FIELD_NUMBER: _ClassVar[int]
-    partition: int
-    offset: int
-    redacted_at: int
-    def __init__(self, partition: _Optional[int] = ..., offset: _Optional[int] = ..., redacted_at: _Optional[int] = ...) -> None: ...
 
 class TransactResponse(_message.Message):
     __slots__ = ("results", "token", "raft_term", "append_time_ms", "duplicate", "sync_policy")
@@ -881,7 +865,7 @@ class WireHello(_message.Message):
     def __init__(self, version: _Optional[int] = ..., client_id: _Optional[str] = ..., cluster: _Optional[str] = ..., cluster_id: _Optional[bytes] = ..., node_id: _Optional[str] = ..., authorization: _Optional[str] = ..., release: _Optional[str] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster", "leader_id", "term", "nodes", "sync_policy", "cluster_id", "raft_group", "feature_level", "login_addresses", "forwards_to_members", "figures", "stale", "addresses")
+    __slots__ = ("cluster", "leader_id", "term", "nodes", "sync_policy", "cluster_id", "raft_group", "feature_level", "login_addresses", "figures", "stale", "addresses")
     class LoginAddressesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -898,7 +882,6 @@ class StatusResponse(_message.Message):
     RAFT_GROUP_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     LOGIN_ADDRESSES_FIELD_NUMBER: _ClassVar[int]
-    FORWARDS_TO_MEMBERS_FIELD_NUMBER: _ClassVar[int]
     FIGURES_FIELD_NUMBER: _ClassVar[int]
     STALE_FIELD_NUMBER: _ClassVar[int]
     ADDRESSES_FIELD_NUMBER: _ClassVar[int]
@@ -911,11 +894,10 @@ class StatusResponse(_message.Message):
     raft_group: int
     feature_level: int
     login_addresses: _containers.ScalarMap[str, str]
-    forwards_to_members: bool
     figures: Figures
     stale: bool
     addresses: _containers.RepeatedCompositeFieldContainer[NodeAddresses]
-    def __init__(self, cluster: _Optional[str] = ..., leader_id: _Optional[str] = ..., term: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., sync_policy: _Optional[_Union[_entry_pb2.SyncPolicy, str]] = ..., cluster_id: _Optional[bytes] = ..., raft_group: _Optional[int] = ..., feature_level: _Optional[int] = ..., login_addresses: _Optional[_Mapping[str, str]] = ..., forwards_to_members: bool = ..., figures: _Optional[_Union[Figures, _Mapping]] = ..., stale: bool = ..., addresses: _Optional[_Iterable[_Union[NodeAddresses, _Mapping]]] = ...) -> None: ...
+    def __init__(self, cluster: _Optional[str] = ..., leader_id: _Optional[str] = ..., term: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., sync_policy: _Optional[_Union[_entry_pb2.SyncPolicy, str]] = ..., cluster_id: _Optional[bytes] = ..., raft_group: _Optional[int] = ..., feature_level: _Optional[int] = ..., login_addresses: _Optional[_Mapping[str, str]] = ..., figures: _Optional[_Union[Figures, _Mapping]] = ..., stale: bool = ..., addresses: _Optional[_Iterable[_Union[NodeAddresses, _Mapping]]] = ...) -> None: ...
 
 class NodeAddresses(_message.Message):
     __slots__ = ("node_id", "client", "external", "wire")
@@ -1901,7 +1883,7 @@ class DescribeGroupRequest(_message.Message):
     def __init__(self, group: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ..., with_jobs: bool = ..., with_redriven: bool = ...) -> None: ...
 
 class DescribeGroupResponse(_message.Message):
-    __slots__ = ("name", "group_id", "settings", "generation", "members", "partitions", "events", "token", "kind", "dead_letters", "given_up", "unsubscribed_delayed", "jobs", "redriven", "is_assigning")
+    __slots__ = ("name", "group_id", "settings", "generation", "members", "partitions", "events", "token", "kind", "dead_letters", "given_up", "jobs", "redriven", "is_assigning")
     NAME_FIELD_NUMBER: _ClassVar[int]
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
@@ -1913,7 +1895,6 @@ class DescribeGroupResponse(_message.Message):
     KIND_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
     GIVEN_UP_FIELD_NUMBER: _ClassVar[int]
-    UNSUBSCRIBED_DELAYED_FIELD_NUMBER: _ClassVar[int]
     JOBS_FIELD_NUMBER: _ClassVar[int]
     REDRIVEN_FIELD_NUMBER: _ClassVar[int]
     IS_ASSIGNING_FIELD_NUMBER: _ClassVar[int]
@@ -1928,11 +1909,10 @@ class DescribeGroupResponse(_message.Message):
     kind: _entry_pb2.GroupKind
     dead_letters: str
     given_up: _containers.RepeatedCompositeFieldContainer[GivenUpRecords]
-    unsubscribed_delayed: int
     jobs: Figures.Queue
     redriven: _containers.RepeatedCompositeFieldContainer[JobRange]
     is_assigning: bool
-    def __init__(self, name: _Optional[str] = ..., group_id: _Optional[int] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ..., generation: _Optional[int] = ..., members: _Optional[_Iterable[_Union[_entry_pb2.GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., events: _Optional[_Iterable[_Union[GroupHappening, _Mapping]]] = ..., token: _Optional[bytes] = ..., kind: _Optional[_Union[_entry_pb2.GroupKind, str]] = ..., dead_letters: _Optional[str] = ..., given_up: _Optional[_Iterable[_Union[GivenUpRecords, _Mapping]]] = ..., unsubscribed_delayed: _Optional[int] = ..., jobs: _Optional[_Union[Figures.Queue, _Mapping]] = ..., redriven: _Optional[_Iterable[_Union[JobRange, _Mapping]]] = ..., is_assigning: bool = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., group_id: _Optional[int] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ..., generation: _Optional[int] = ..., members: _Optional[_Iterable[_Union[_entry_pb2.GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., events: _Optional[_Iterable[_Union[GroupHappening, _Mapping]]] = ..., token: _Optional[bytes] = ..., kind: _Optional[_Union[_entry_pb2.GroupKind, str]] = ..., dead_letters: _Optional[str] = ..., given_up: _Optional[_Iterable[_Union[GivenUpRecords, _Mapping]]] = ..., jobs: _Optional[_Union[Figures.Queue, _Mapping]] = ..., redriven: _Optional[_Iterable[_Union[JobRange, _Mapping]]] = ..., is_assigning: bool = ...) -> None: ...
 
 class GivenUpRecords(_message.Message):
     __slots__ = ("topic", "dead", "expired", "redriven")

@@ -23,7 +23,6 @@ _SETTINGS: Final = {
     "headers": "two headers on each record",
     "zstd": '`compression_type="zstd"`',
     "encryption": "encryption at rest",
-    "guards": "a topic with `key_guards`",
     "threads": f"the blocking client, with {WRITERS} threads as the writers",
 }
 NAMES: Final = tuple(f"settings-{setting}-{work}" for setting in _SETTINGS for work in RECORDS)
@@ -53,7 +52,7 @@ async def costs(run: Run) -> Sequence[Result]:
 async def _job(ours: Ours, setting: str) -> dict[str, object]:
     topics = {work: f"{setting}-{work}" for work in RECORDS}
     for topic in topics.values():
-        await ours.client.create_topic(topic, _PARTITIONS, key_guards=setting == "guards")
+        await ours.client.create_topic(topic, _PARTITIONS)
     return {"addresses": await ours.addresses(), "setting": setting, "topics": topics}
 
 

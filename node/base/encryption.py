@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.machine.guard.recent_keys import key_hash
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.checksum import crc32c
@@ -41,11 +40,6 @@ class Encryption:
     def lacks_key(self) -> bool:
         """Whether the cluster uses a key that this node does not have."""
         return self.key_id not in (0, *self.keyring.ids)
-
-    def hashes(self, record_keys: Iterable[bytes | None]) -> tuple[int, ...]:
-        """Hash record keys for conditional writes, salted with the encryption key. Raises KeyMissing."""
-        secret = self.keyring.hash_secret(self.key_id)
-        return tuple(key_hash(each, secret) for each in record_keys)
 
     def encrypt(self, header: batch_pb2.BatchHeader, body: bytes) -> bytes:
         """Return the body as the log stores it, and change `header` to match. Raises KeyMissing, Refusal."""

@@ -22,7 +22,7 @@ from quorumlog.node.requests.outcomes import Writes
 from quorumlog.node.requests.response_budget import ResponseBudget, ResponseSlot
 from quorumlog.node.requests.runner import CallRunner
 from quorumlog.proto.methods import Method
-from quorumlog.proto.pipeline import ACCEPTS_GROUPS, STREAM_ID
+from quorumlog.proto.pipeline import STREAM_ID
 from quorumlog.proto.protocol import CLIENT_RELEASE, NODE
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.tasks import spawn
@@ -195,10 +195,7 @@ class GrpcCall:
             self._slot = None
 
     async def accept(self) -> None:
-        metadata = *ACCEPTED, (NODE, self._runner.node_id)
-        if self._intake is not None and self._intake.is_forwarded:
-            metadata = *metadata, (ACCEPTS_GROUPS, "1")
-        await self._send_headers(metadata)
+        await self._send_headers((*ACCEPTED, (NODE, self._runner.node_id)))
 
     async def _send_headers(self, metadata: Metadata) -> None:
         """Send the initial metadata in a task that outlives a cancellation of the current one.

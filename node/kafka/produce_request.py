@@ -57,7 +57,6 @@ class ProduceRequest:
     topics: list[ProducedTopic] = field(default_factory=list)
     batch_bytes: int = 0  # for the client's quota; 0 if it is streamed, because each batch is charged then
     throttled_ms: int = 0
-    guarded_records: int = 0  # in topics with key guards
     record_errors: int = 0  # that its response lists
 
 

@@ -7,7 +7,6 @@ from typing import Final, NamedTuple
 from quorumlog.node.machine import access, clock_changes, current_key, settings, topics, transaction_index
 from quorumlog.node.machine.archive import archives, redactions
 from quorumlog.node.machine.group import groups, job_acks, memberships, offsets
-from quorumlog.node.machine.guard import recent_keys
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.producer import kafka_transactions, producers
 
@@ -35,7 +34,6 @@ def tables(machine: LogMachine) -> list[Table]:
     max_producers = producers.MAX_PRODUCERS if evicts else producers.MAX_RECENT_PRODUCERS
     max_streams = producers.MAX_STREAMS if evicts else producers.MAX_RECENT_STREAMS
     transactions = machine.kafka_transactions
-    guard_keys = machine.parts[recent_keys.RecentKeys].count
     return [
         Table("partitions", machine.topics.partition_count, topics.MAX_PARTITIONS),  # it bounds topics too
         Table("archive_files", machine.archives.file_count, archives.MAX_FILES),
@@ -60,7 +58,6 @@ def tables(machine: LogMachine) -> list[Table]:
         Table("roles", len(machine.access.roles), access.MAX_ROLES),
         Table("grants", len(machine.access.grants), access.MAX_GRANTS),
         Table("quotas", len(machine.quotas), settings.MAX_QUOTAS),
-        Table("guard_keys", guard_keys, recent_keys.KEYS_MAX, evicts=True),
         Table("encryption_keys", machine.current_key.key_count, current_key.MAX_KEYS, evicts=True),
         Table("clock_steps", len(machine.clock_changes.steps), clock_changes.MAX_STEPS, evicts=True),
     ]

@@ -86,7 +86,6 @@ class StatusCollector:
             cluster_id=self._machine.birth_id,
             raft_group=RAFT_GROUP,
             feature_level=max(levels),  # it never falls, and this node may not have applied an upgrade yet
-            forwards_to_members=True,
             login_addresses={client: login for client, login in logins.items() if client and login},
             stale=bool(self._readiness.why_unready),
             addresses=self._addresses(),

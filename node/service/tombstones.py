@@ -80,7 +80,7 @@ async def append_tombstones(
             topic=topic.name, topic_id=topic.topic_id, partition=number, header=header, body=body
         )
         append = AppendRequest.of_native(tombstone, writer, raft_group, limits)
-        await append.check_contents(writer, raft_group, 1)
+        await append.check_contents(writer, raft_group)
         proposed = raft_group.consensus.propose(append.proposal(raft_group, call.owner), deadline.left_s)
         committed = await call.writes.follow(proposed)
         (appended,) = results_of(committed.result)

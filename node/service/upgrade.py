@@ -4,15 +4,16 @@
   because every release that may join the cluster supports the floor.
 - The next level ends the possibility of a rollback, so it needs all members. It follows once they have
   supported it for a day, or at an operator's request.
+
+A leader also turns off the topic setting `key_guards` of old data, which keeps appends off the fast path.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Coroutine
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 from quorumlog.node.base.leadership import Leadership
 from quorumlog.node.base.refusal import Refusal
@@ -88,8 +89,9 @@ class UpgradeService:
         if level > before:
             logger.info("raised the feature level from %d to %d", before, level)
 
-    def lead(self) -> Coroutine[Any, Any, None]:
-        return self._raise_when_due()
+    async def lead(self) -> None:
+        await self._turn_off_key_guards()
+        await self._raise_when_due()
 
     def resign(self) -> None:
         if self._to_floor is not None:
@@ -107,6 +109,19 @@ class UpgradeService:
                 await self._raise_to(FLOOR_LEVEL)
             except (RaftError, Refusal):  # without a majority or disk space, which have their own alarms
                 await asyncio.sleep(_RETRY_S)
+
+    async def _turn_off_key_guards(self) -> None:
+        """Once in a term is enough, because this leader never stores the setting."""
+        off = entry_pb2.TopicSettings(key_guards=False)
+        while guarded := [each.topic_id for each in self._machine.topics if each.settings.key_guards]:
+            try:
+                for topic_id in guarded:
+                    change = entry_pb2.ConfigureTopic(topic_id=topic_id, settings=off)
+                    await propose_one(
+                        self._raft_group, entry_pb2.Operation(configure_topic=change), PROPOSAL_S
+                    )
+            except (RaftError, Refusal):  # a topic was deleted, or there is no majority or disk space
+                await asyncio.sleep(CHECK_S)
 
     async def _raise_when_due(self) -> None:
         machine = self._machine

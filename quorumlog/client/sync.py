@@ -605,10 +605,6 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         """Return the high watermark that the replica last reported, or 0 before its first response."""
         return self._thread.run(self._consumer.highwater(topic, partition), _read(self._consumer))
 
-    def high_watermark(self, topic: str, partition: int) -> int:
-        """Return the offset after the last readable record. This is an alias of highwater()."""
-        return self._thread.run(self._consumer.high_watermark(topic, partition), _read(self._consumer))
-
     @property
     def finished(self) -> bool:
         """Whether every record before `end` has been returned. It is always False without an `end`."""
@@ -872,20 +868,6 @@ class Transaction(Surface, Generic[K, V]):
         If a record has been appended since, leaving the block raises GuardFailed.
         """
         self._transaction.expect_end(topic, partition, offset)
-
-    def expect_unchanged(
-        self, topic: str, partition: int | None = None, key: K | None = None, offset: int | None = None
-    ) -> None:
-        """Commit only if no record at or after `offset` in the partition has this key.
-
-        Pass the offset up to which you have read. Leaving the block raises GuardFailed if the key was
-        written, or if the nodes cannot tell: they track only recent keys, and only in topics with
-        `key_guards`. expect_newest() has neither limit.
-
-        `key` and `offset` are required. Without `partition`, the guard is on the partition that gets the key.
-        If you name one, and send() chooses another for the key, leaving the block raises InvalidRequest.
-        """
-        self._transaction.expect_unchanged(topic, partition, key, offset)
 
     def expect_topic(self, topic: str, topic_id: int) -> None:
         """Commit only if the topic still has this id, that is, it has not been deleted and recreated."""
@@ -2235,7 +2217,6 @@ class Client(Surface):
         max_compaction_lag: Duration | None = None,
         delete_retention: Duration | None = None,
         max_record_bytes: int | str | None = None,
-        key_guards: bool | None = None,
         local_retention: Duration | None = None,
         local_retention_bytes: int | str | None = None,
         config: Mapping[str, Any] | None = None,
@@ -2255,8 +2236,6 @@ class Client(Surface):
         default).
         `max_record_bytes`: the maximum size of a record's key, value and headers together. It cannot exceed
         the nodes' `limits.record_bytes`.
-        `key_guards`: track conflicts per key, so that writes to other keys do not fail a transaction's
-        expect_unchanged(). The leader then decodes each batch. Tables and `if_unchanged` do not need it.
         `local_retention`, `local_retention_bytes`: turn tiered storage on. Records that are older, or before
         that many bytes per partition, move to the cluster's `tiering.bucket` and stay readable.
         `config`: options as a mapping. Kafka's names, such as `retention.ms`, have Kafka's meaning; a config
@@ -2276,7 +2255,6 @@ class Client(Surface):
                 max_compaction_lag=max_compaction_lag,
                 delete_retention=delete_retention,
                 max_record_bytes=max_record_bytes,
-                key_guards=key_guards,
                 local_retention=local_retention,
                 local_retention_bytes=local_retention_bytes,
                 config=config,
@@ -2297,7 +2275,6 @@ class Client(Surface):
         max_compaction_lag: Duration | None = None,
         delete_retention: Duration | None = None,
         max_record_bytes: int | str | None = None,
-        key_guards: bool | None = None,
         local_retention: Duration | None = None,
         local_retention_bytes: int | str | None = None,
         config: Mapping[str, Any] | None = None,
@@ -2322,7 +2299,6 @@ class Client(Surface):
                 max_compaction_lag=max_compaction_lag,
                 delete_retention=delete_retention,
                 max_record_bytes=max_record_bytes,
-                key_guards=key_guards,
                 local_retention=local_retention,
                 local_retention_bytes=local_retention_bytes,
                 config=config,
@@ -2344,7 +2320,7 @@ class Client(Surface):
         Consumer groups read new partitions from their first record. Most keys move to another partition, so
         their new records are not ordered after their old ones. The call therefore needs `force` if the topic
         has records with keys, or is too large to check for them in a few seconds. It also needs it if the
-        topic has `key_guards`, or is compacted: old values then remain in their old partitions.
+        topic is compacted: old values then remain in their old partitions.
         """
         return self._thread.run(
             self._client.add_partitions(name, partitions, force=force), _write(self._client)
@@ -2435,7 +2411,6 @@ class Client(Surface):
         max_compaction_lag: Duration | None = None,
         delete_retention: Duration | None = None,
         max_record_bytes: int | str | None = None,
-        key_guards: bool | None = None,
         local_retention: Duration | None = None,
         local_retention_bytes: int | str | None = None,
         config: Mapping[str, Any] | None = None,
@@ -2454,7 +2429,6 @@ class Client(Surface):
                 max_compaction_lag=max_compaction_lag,
                 delete_retention=delete_retention,
                 max_record_bytes=max_record_bytes,
-                key_guards=key_guards,
                 local_retention=local_retention,
                 local_retention_bytes=local_retention_bytes,
                 config=config,

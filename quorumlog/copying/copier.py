@@ -36,10 +36,11 @@ LOOK_S: Final = 5.0  # between checks for new partitions in the source
 _STEPS_AT_ONCE: Final = 16  # between two checks of the source; the last of them is partly filled
 _CLUSTER_ID_WAIT_MS: Final = 10_000  # a new cluster has its id moments after its first election
 # Not `max_record_bytes`: it may be lower than the size of older records. Only Kafka clients set `kafka_*`.
+# Only old data has `key_guards`.
 _SETTINGS: Final = [
     name
     for name in entry_pb2.TopicSettings.DESCRIPTOR.fields_by_name
-    if not name.startswith(("max_record_bytes", "kafka_"))
+    if not name.startswith(("max_record_bytes", "kafka_", "key_guards"))
 ]
 
 

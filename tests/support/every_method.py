@@ -81,7 +81,7 @@ def consuming(client, name):
         assert consumer.assignment() == [place]
         assert [consumer.getone().value, next(iter(consumer)).value] == [b"0", b"1"]
         assert consumer.getmany(30_000)[0].value == b"2"
-        assert consumer.highwater(*place) == consumer.high_watermark(*place) == 4
+        assert consumer.highwater(*place) == 4
         assert consumer.beginning_offsets() == consumer.offsets_for_times({place: 1}) == {place: 0}
         assert consumer.end_offsets() == {place: 4}
         consumer.pause()
@@ -141,10 +141,9 @@ def groups(client, name):
 
 
 def transactions(client, name):
-    topic = client.create_topic(f"{name}-guarded", key_guards=True)
+    topic = client.create_topic(f"{name}-guarded")
     with client.transaction() as transaction:
         transaction.expect_topic(topic.name, topic.topic_id)
-        transaction.expect_unchanged(topic.name, 0, b"key", 0)
         transaction.expect_end(name, 0, 4)
         transaction.send(name, b"value")
     assert (transaction.outcome(), transaction.result.records[0].offset) == (True, 4)

@@ -323,7 +323,7 @@ class FakeNode:
             raise Refused("", grpc.StatusCode.UNAVAILABLE)
         if fault is Fault.NOT_LEADER:
             raise self.not_leader()
-        response = service_pb2.ProduceResponse(correlation=request.correlation, accepts_packed=True)
+        response = service_pb2.ProduceResponse(correlation=request.correlation)
         for batch in batches_in(request):
             response.results.append(self._produce_batch(batch, fault))
         if fault is Fault.DROP_AFTER:
@@ -647,7 +647,6 @@ class _Cluster(service_pb2_grpc.ClusterServicer):
             leader_id=cluster.leader or "",
             term=1,
             feature_level=NEWEST_LEVEL,
-            forwards_to_members=True,
         )
         for node_id, node in cluster.nodes.items():
             response.addresses.add(node_id=node_id, client=node.address, wire=node.wire_address)

@@ -45,7 +45,6 @@ _RECORD_ERRORS_MAX: Final = 1_000  # per response
 # less than the space that admission keeps for commands.
 _PROPOSAL_BYTES: Final = 64 * 1024
 _COMMAND_BYTES: Final = 128  # the most that a batch's command takes, without its id and key hashes
-_KEY_HASH_BYTES: Final = 10
 _TRANSACTIONAL: Final = {**PARTITIONS, Reason.UNKNOWN_PRODUCER: TRANSACTIONS[Reason.UNKNOWN_PRODUCER]}
 
 
@@ -152,12 +151,11 @@ class ProduceHandler:
         await self._budget.spend(BATCH_US)
         batch.head = bytes(batch.data[PREFIX.size : EMPTY_BYTES])
         try:
-            append = await self._validated(request, name, batch)
+            append = await self._validated(name, batch)
         except Exception as error:  # noqa: BLE001 - each batch has its own outcome
             self._refuse(request, batch, error)
             return
         size = len(batch.data) + _COMMAND_BYTES + len(append.transactional_id)
-        size += _KEY_HASH_BYTES * len(append.key_hashes)
         if self._unproposed_bytes + size > _PROPOSAL_BYTES:
             await self._propose()
         self._unproposed.append(_Validated(batch, append))
@@ -174,7 +172,7 @@ class ProduceHandler:
             batch.error["invalid"] = error.positions[: _RECORD_ERRORS_MAX - request.record_errors]
             request.record_errors += len(batch.error["invalid"])
 
-    async def _validated(self, request: ProduceRequest, name: str, batch: ProducedBatch) -> AppendRequest:
+    async def _validated(self, name: str, batch: ProducedBatch) -> AppendRequest:
         if self._must_redirect():
             await self._confirm()  # so that the response names the winner of an election in progress
         try:
@@ -185,12 +183,10 @@ class ProduceHandler:
             if not await self._confirm():
                 raise NotConfirmed("no leader is known") from None
             append = self._checked(name, batch)
-        if append.topic.settings.key_guards:
-            request.guarded_records += append.header.count
         append.scan_now(self._raft_group)
         if append.needs_contents(self._call.caller):
             await self._enter_task()
-            await append.check_contents(self._call.caller, self._raft_group, request.guarded_records)
+            await append.check_contents(self._call.caller, self._raft_group)
         return append
 
     async def _confirm(self) -> bool:

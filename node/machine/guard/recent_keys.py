@@ -1,5 +1,7 @@
 """The last offset of each recently written record key, to check guards that require an unchanged key.
 
+Only leaders up to 0.9.0 write such guards and hashes. A replay needs them to give each write its outcome.
+
 The table is not in snapshots. It is cleared at the start of each segment, which is also where a log replay
 starts, so all nodes have the same table. Clearing is safe: a guard that needs older history is refused.
 
@@ -10,7 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from hashlib import blake2b
 from typing import Final
 
 from quorumlog.node.machine.part import Context, Part, Parts
@@ -19,11 +20,6 @@ from quorumlog.storage.format.offset_index import PartitionKey
 
 # Across all partitions: about 7 MB. Results depend on it, so a change needs a feature level.
 KEYS_MAX: Final = 65_536
-
-
-def key_hash(key: bytes | None, secret: bytes) -> int:
-    """Hash a record key for conditional writes. A collision may wrongly refuse a write, never allow one."""
-    return 0 if key is None else int.from_bytes(blake2b(key, key=secret, digest_size=8).digest(), "little")
 
 
 @dataclass(slots=True)
@@ -42,11 +38,6 @@ class RecentKeys(Part):
         self._windows: dict[PartitionKey, Window] = {}
         self._scope = 0, 0  # the windows belong to this segment (its base) and encryption key (its id)
         self._count = 0  # keys added since the windows were cleared
-
-    @property
-    def count(self) -> int:
-        """The number of remembered record keys, which is limited to KEYS_MAX."""
-        return self._count
 
     def window(self, partition: PartitionKey, end: int, key_id: int, context: Context) -> Window:
         """Return a partition's recently written keys, or an empty Window if they are not up to date."""

@@ -31,7 +31,6 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import Caller
 from quorumlog.node.requests.refusal_table import drop_frames
 from quorumlog.node.service.appending.moved_keys import checked_partition_count
-from quorumlog.node.service.appending.redacted_values import check_read_value
 from quorumlog.node.service.authorization import (
     is_restricted_in,
     require_changeable,
@@ -64,14 +63,10 @@ _HEADER_BYTES_MAX: Final = 256
 # sender adds if it makes spans.
 _RECORD_OVERHEAD_BYTES: Final = 64 + TRACE_BYTES_MAX
 BATCH_US: Final = 15  # to check a batch without reading its records
-_HASH_US: Final = 2
 _COPIED_BYTES_PER_US: Final = 200
 _USUAL_RATIO, _USUAL_HEADERS = 8, 8  # upper bounds for compression, and for the headers of a record
 _TINY_UNPACKED_BYTES: Final = 16 << 10  # at any ratio, this is checked sooner than a thread would start
 _SMALL_UNPACKED_BYTES: Final = 128 << 10  # protobuf parses any body of this size in about one slice
-# Per request, because hashes take space in the entry and time on the event loop. Without hashes, a key guard
-# is still safe but may refuse more writes.
-KEY_HASHES_MAX: Final = 8_192
 _KEYLESS_POSITIONS_MAX: Final = 1_000
 
 
@@ -96,9 +91,6 @@ class AppendRequest:
     requires_keys: bool = False
     expected_end: int | None = None  # append only if this is the partition's next offset
     partition_count: int = 0  # with `expected_end`: the partition was chosen for a key, out of this many
-    read: service_pb2.ReadValue | None = None  # with `expected_end`
-    key_hashes: tuple[int, ...] = ()
-    key_id: int = 0  # of the encryption key that the hashes were made with
     needs_scan: bool = False  # of its records: for validity and the largest timestamp
     needs_largest_timestamp: bool = False  # the scan of a native batch corrects its header
     append_time_ms: int = -1  # the timestamp that its records were given, in a topic with LogAppendTime
@@ -146,7 +138,6 @@ class AppendRequest:
         append = cls.checked(topic, partition, header, body, limits, is_compressed=is_compressed)
         if batch.HasField("expected_end"):
             append.expected_end, append.partition_count = batch.expected_end, batch.partition_count
-            append.read = batch.read if batch.HasField("read") else None
         if header.count > 2 and not batch.has_largest_timestamp:
             # The header of a delayed job holds its delay instead.
             append.needs_largest_timestamp = not topic.name.startswith(PREFIX)
@@ -224,21 +215,15 @@ class AppendRequest:
             return True
         return has_record_rules(self.topic, caller, self.header.body_size, is_compressed=self.is_compressed)
 
-    async def check_contents(self, caller: Caller, raft_group: RaftGroup, request_records: int) -> None:
-        """Check a batch's records against the topic's rules. Raises Refusal, BatchError, KeyMissing.
-
-        If the topic allows writes that are conditional on a key (`key_guards`), also hash the record keys,
-        unless the whole request has more than KEY_HASHES_MAX records.
-        """
+    async def check_contents(self, caller: Caller, raft_group: RaftGroup) -> None:
+        """Check a batch's records against the topic's rules. Raises Refusal, BatchError, KeyMissing."""
         if self.header.encoding == ENCODING_KAFKA:  # it would need a thread otherwise
             self.scan_now(raft_group)
         if self.needs_contents(caller):
             async with raft_group.conversions.writes.permit(longest_us(self.header, self.body)) as permit:
-                await self.check_contents_with(permit, caller, raft_group, request_records)
+                await self.check_contents_with(permit, caller, raft_group)
 
-    async def check_contents_with(
-        self, permit: Permit, caller: Caller, raft_group: RaftGroup, request_records: int
-    ) -> None:
+    async def check_contents_with(self, permit: Permit, caller: Caller, raft_group: RaftGroup) -> None:
         """Like `check_contents`, for a caller that has a permit."""
         header, settings = self.header, self.topic.settings
         if is_restricted_in(caller, self.topic):
@@ -250,21 +235,16 @@ class AppendRequest:
             self.body = with_timestamp(header, self.body, self.append_time_ms)
             await permit.spend(len(self.body) // _COPIED_BYTES_PER_US)
         self.packed_header = header.SerializeToString()
-        needs_hashes = settings.key_guards and request_records <= KEY_HASHES_MAX
         needs_sizes = _may_exceed_limit(self.topic, header.body_size, is_compressed=self.is_compressed)
-        if not (needs_hashes or needs_sizes or self.requires_keys):
+        if not (needs_sizes or self.requires_keys):
             return
         contents = await BatchContents.of(header, self.body, permit)
         if needs_sizes:
             await contents.check_record_sizes(settings.max_record_bytes)
-        if self.requires_keys or needs_hashes:
+        if self.requires_keys:
             keys = contents.batch.keys(0, header.count) or [None] * header.count
-            if self.requires_keys and None in keys:
+            if None in keys:
                 raise MissingKeys(self.topic.name, keys)
-            if needs_hashes:
-                await permit.spend(header.count * _HASH_US)
-                encryption = raft_group.encryption
-                self.key_id, self.key_hashes = encryption.key_id, encryption.hashes(keys)
 
     async def _scan(self, permit: Permit) -> None:
         header = self.header
@@ -292,15 +272,13 @@ class AppendRequest:
         append.partition = self.partition
         append.batch.CopyFrom(self.header)
         append.transactional_id = self.transactional_id
-        if self.key_hashes and self.key_id == raft_group.encryption.key_id:
-            append.key_hashes.extend(self.key_hashes)
         return operation
 
     def proposal(self, raft_group: RaftGroup, owner: str) -> Proposal:
         """Return the proposal of a command that appends only this batch. Raises Refusal, KeyMissing."""
         topic_id, expected_end = self.topic.topic_id, self.expected_end
         # A plain append needs no feature level.
-        if expected_end is None and not self.key_hashes and not self.transactional_id:
+        if expected_end is None and not self.transactional_id:
             self._check_producer(raft_group)
             body = raft_group.encryption.encrypt(self.header, self.body)
             header = self.packed_header
@@ -312,10 +290,8 @@ class AppendRequest:
         if expected_end is not None:
             end = entry_pb2.EndGuard(topic_id=topic_id, partition=self.partition, next_offset=expected_end)
             guard = entry_pb2.Guard(end=end)
-            if self.read is not None:
-                check_read_value(raft_group.machine, self.topic, self.read)
             if count := self.partition_count:
-                guard.partition_count = checked_partition_count(raft_group.machine, self.topic, count, 1)
+                guard.partition_count = checked_partition_count(self.topic, count)
             operations.insert(0, entry_pb2.Operation(guard=guard))
         proposal = proposal_of(raft_group, operations, (self.body,), owner=owner)
         proposal.may_notify_late = bool(self.transactional_id)
@@ -327,8 +303,7 @@ def has_record_rules(topic: Topic, caller: Caller, body_bytes: int, *, is_compre
 
     Every such rule must be listed here, because packed_request.py accepts all other batches in bulk.
     """
-    settings = topic.settings
-    if settings.key_guards or settings.uses_append_time:
+    if topic.settings.uses_append_time:
         return True
     return _may_exceed_limit(topic, body_bytes, is_compressed=is_compressed) or is_restricted_in(
         caller, topic
@@ -368,10 +343,9 @@ async def check_all_contents(
     }
     if not unchecked:
         return
-    guarded = sum(each.header.count for each in unchecked.values() if each.topic.settings.key_guards)
     for position, append in unchecked.items():
         try:
-            await append.check_contents(caller, raft_group, guarded)
+            await append.check_contents(caller, raft_group)
         except Exception as error:  # noqa: BLE001 - each batch has its own outcome
             appends[position] = error
             if isinstance(error, BatchError):  # its tracebacks hold the decompressed batch

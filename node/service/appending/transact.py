@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final
@@ -22,8 +22,6 @@ from quorumlog.node.requests.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.appending.append_request import BATCH_US, AppendRequest
 from quorumlog.node.service.appending.first_results import stored_batches, stored_transaction
 from quorumlog.node.service.appending.key_conditions import KeyCondition, KeyConditions
-from quorumlog.node.service.appending.moved_keys import checked_partition_count
-from quorumlog.node.service.appending.redacted_values import check_read_value
 from quorumlog.node.service.authorization import hiding_names, require_topic
 from quorumlog.node.service.group.manager import group_of
 from quorumlog.node.service.group.queue.ack_batcher import AckTarget
@@ -70,12 +68,10 @@ class TransactService:
         admitted = await self._admission.admit_write(call, size, Route.CALL, find_first)
         if admitted.first is not None:
             return admitted.first
-        records = sum(batch.header.count for batch in request.batches)
         budget = YieldBudget()
-        appends = [await self._append(request, batch, call, budget, records) for batch in request.batches]
+        appends = [await self._append(request, batch, call, budget) for batch in request.batches]
         guards = [self._guard(guard, call) for guard in request.guards]
         conditions = [self._condition(guard) for guard in request.guards if guard.HasField("newest")]
-        self._cover_moved_keys(request.guards, guards)
         transaction = entry_pb2.Transaction(
             producer_id=request.producer_id,
             epoch=request.epoch,
@@ -135,7 +131,6 @@ class TransactService:
         batch: service_pb2.TopicBatch,
         call: Call,
         budget: YieldBudget,
-        records: int,
     ) -> AppendRequest:
         header = batch.header
         if (header.producer_id, header.producer_epoch) != (request.producer_id, request.epoch):
@@ -149,47 +144,22 @@ class TransactService:
             )
         append = AppendRequest.of_native(batch, call.caller, self._raft_group, self._limits)
         await budget.spend(BATCH_US)
-        await append.check_contents(call.caller, self._raft_group, records)
+        await append.check_contents(call.caller, self._raft_group)
         return append
 
     def _guard(self, guard: service_pb2.TransactGuard, call: Call) -> entry_pb2.Guard:
         call.caller.require(guard.topic)
         place = self._raft_group.reader.place(guard.topic, guard.partition, guard.topic_id)
-        if guard.HasField("read"):
-            check_read_value(self._raft_group.machine, place.topic, guard.read)
-        if guard.HasField("key") and not guard.HasField("newest"):
-            if not guard.HasField("partition"):
-                raise Refusal(Reason.BAD_REQUEST, "guards: a guard on a key needs a partition")
-            encryption = self._raft_group.encryption
-            unchanged = entry_pb2.KeyGuard(
-                topic_id=place.topic.topic_id,
-                partition=place.number,
-                key_hash=encryption.hashes([guard.key])[0],
-                key_id=encryption.key_id,
-                since=guard.next_offset,
-            )
-            return entry_pb2.Guard(unchanged=unchanged)
+        if guard.partition_count or (guard.HasField("key") and not guard.HasField("newest")):
+            problem = "a guard on a key in one partition, as of expect_unchanged(), is not supported"
+            advice = "use `if_unchanged` or expect_newest(), which send the guard `newest`"
+            raise Refusal(Reason.BAD_REQUEST, f"guards: {problem}: {advice}")
         if not guard.HasField("partition"):
             return entry_pb2.Guard(topic_id=place.topic.topic_id)
         end = entry_pb2.EndGuard(
             topic_id=place.topic.topic_id, partition=place.number, next_offset=guard.next_offset
         )
         return entry_pb2.Guard(end=end)
-
-    def _cover_moved_keys(
-        self, given: Sequence[service_pb2.TransactGuard], guards: Sequence[entry_pb2.Guard]
-    ) -> None:
-        """Refuse guards that were placed for a key, unless they cover every partition that can have it."""
-        machine = self._raft_group.machine
-        covered: defaultdict[str, set[int]] = defaultdict(set)
-        for each in given:
-            if each.HasField("partition"):
-                covered[each.topic].add(each.partition)
-        for each, guard in zip(given, guards, strict=True):
-            if each.partition_count and each.HasField("partition"):
-                topic = self._raft_group.reader.topic(each.topic)
-                guarded = len(covered[each.topic])
-                guard.partition_count = checked_partition_count(machine, topic, each.partition_count, guarded)
 
     def _commit(self, commit: service_pb2.GroupCommit, call: Call) -> entry_pb2.Operation:
         group = group_of(self._raft_group.machine.groups.find(commit.group_id))

@@ -13,7 +13,6 @@ from quorumlog.node.base.reserved_topics import (
     has_topics,
     partitions_without_lag,
     queue_id_of,
-    unsubscribed_jobs,
     visible_lag,
 )
 from quorumlog.node.base.session_tokens import token_at
@@ -156,7 +155,6 @@ class GroupService:
             token=token_at(self._machine, self._machine.applied_index),
             kind=group.kind,
             dead_letters=self._name_of(group.settings.dead_letters),
-            unsubscribed_delayed=unsubscribed_jobs(group, self._machine.topics)[1],
             is_assigning=not group.is_classic and self._subscribers.is_waiting(group),
         )
         for topic_id, ownership in group.topics.items():

@@ -175,7 +175,7 @@ class Appender:
         await permit.spend(len(requests) * _REQUEST_US)
         appends = await packer.batches()
         attempt.batches = [(append.topic.topic_id, append.partition) for append in appends]
-        await self._check_batches(appends, attempt.records, call, permit)
+        await self._check_batches(appends, call, permit)
         if sequences is None:
             return self._proposal(guards, appends, call)
         digest = digest_of(requests, layouts)
@@ -209,13 +209,11 @@ class Appender:
             attempt.records += len(partitions)
         return layouts
 
-    async def _check_batches(
-        self, appends: Sequence[AppendRequest], records: int, call: Call, permit: Permit
-    ) -> None:
+    async def _check_batches(self, appends: Sequence[AppendRequest], call: Call, permit: Permit) -> None:
         check_command_size("records", len(appends), sum(len(append.body) for append in appends))
         for append in appends:
             if append.needs_contents(call.caller):
-                await append.check_contents_with(permit, call.caller, self._raft_group, records)
+                await append.check_contents_with(permit, call.caller, self._raft_group)
 
     def _proposal(
         self, conditions: Sequence[entry_pb2.Operation], appends: Sequence[AppendRequest], call: Call

@@ -182,7 +182,6 @@ class RecordConsumeService:
         response.token = token_at(self._machine, self._machine.applied_index)
         response.topic_id = topic.topic_id
         response.partition_count = len(topic.partitions)
-        response.has_append_times = request.with_append_times
 
     def _not_readable_yet(self, place: TopicPartition, offset: int) -> Refusal:
         partition = place.partition

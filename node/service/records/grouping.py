@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from quorumlog.node.service.appending.append_request import KEY_HASHES_MAX
 from quorumlog.proto.delays import PREFIX
 from quorumlog.proto.records_pb2 import ProduceRecordsRequest
 
@@ -18,18 +17,14 @@ from quorumlog.proto.records_pb2 import ProduceRecordsRequest
 def groups_of(requests: Iterable[ProduceRecordsRequest]) -> Iterator[list[ProduceRecordsRequest]]:
     """Split consecutive requests into the fewest groups."""
     group: list[ProduceRecordsRequest] = []
-    records = 0
     is_closed = False
     for request in requests:
-        count = len(request.records)
         # Only appends can share a command, and the header of a delayed job's batch holds that job's delay.
-        is_alone = not count or request.open_producer or request.topic.startswith(PREFIX)
+        is_alone = not request.records or request.open_producer or request.topic.startswith(PREFIX)
         is_alone = is_alone or request.HasField("conditional")
-        records += count
-        # A command with more records would lose the hashes that key guards need.
-        if group and (is_closed or is_alone or records > KEY_HASHES_MAX or not _follows(group[-1], request)):
+        if group and (is_closed or is_alone or not _follows(group[-1], request)):
             yield group
-            group, records = [], count
+            group = []
         group.append(request)
         is_closed = is_alone
     if group:

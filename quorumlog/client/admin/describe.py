@@ -67,9 +67,6 @@ class Topic:
     delete_retention_ms: int = 0  #: How long a tombstone is retained once it is its key's only record.
     archived: Archived | None = None
     max_record_bytes: int = 0  #: The limit for key, value and headers together; 0 uses the nodes' limit.
-    key_guards: bool = (
-        False  #: Whether expect_unchanged() detects conflicts per key instead of per partition.
-    )
     local_retention_ms: int = 0  #: Older records move to the object store.
     local_retention_bytes: int = 0  #: Records before this many bytes move to the object store.
     tiered: Tiered | None = None  #: None unless the topic is tiered, or still has remote records.
@@ -294,7 +291,6 @@ def topic_description(message: service_pb2.TopicDescription) -> Topic:
         limits.delete_retention_ms if limits.HasField("delete_retention_ms") else _DAY_MS,
         _archived(message.archived) if message.HasField("archived") else None,
         limits.max_record_bytes,
-        limits.key_guards,
         limits.local_retention_ms,
         limits.local_retention_bytes,
         _tiered(message.tiered) if message.HasField("tiered") else None,

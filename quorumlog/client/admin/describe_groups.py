@@ -213,20 +213,11 @@ def _queue_of(message: service_pb2.DescribeGroupResponse) -> QueueSettings:
         weights=dict(settings.weights),
         paused_for_ms=None if settings.paused_for_ms == FOR_EVER_MS else settings.paused_for_ms,
         pause_reason=settings.pause_reason,
-        delayed=_delayed(message),
+        delayed=message.jobs.delayed if message.jobs.group_id and not message.jobs.delayed_unknown else None,
         dead=max(0, sum(each.dead - each.redriven for each in message.given_up)),
         expired=sum(each.expired for each in message.given_up),
         stop_reason=message.jobs.stop_reason,
     )
-
-
-def _delayed(message: service_pb2.DescribeGroupResponse) -> int | None:
-    if message.HasField("jobs"):
-        return message.jobs.delayed if message.jobs.group_id and not message.jobs.delayed_unknown else None
-    if any(each.failed for each in message.partitions):  # a node of 0.8.0 does not say if retries are due
-        return None
-    waiting = (each for each in lanes_of(message) if each.partition != READY)
-    return message.unsubscribed_delayed + sum(_partition_of(each).lag for each in waiting)
 
 
 def lanes_of(message: service_pb2.DescribeGroupResponse) -> list[service_pb2.GroupPartition]:

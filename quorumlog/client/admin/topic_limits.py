@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Literal, TypeAlias
 
 from quorumlog.client.admin.kafka_configs import apply_kafka_meaning
-from quorumlog.client.base.arguments import INT64_MAX, Duration, duration_ms, shown
+from quorumlog.client.base.arguments import INT64_MAX, Duration, duration_ms
 from quorumlog.client.base.errors import UnknownOption
 from quorumlog.client.base.options import TOPIC_NAMES, whole_option, with_overrides
 from quorumlog.proto import entry_pb2
@@ -49,7 +49,6 @@ class TopicLimits:
     delete_retention: Duration | None = None
     delete_retention_ms: int | None = None
     max_record_bytes: int | str | None = None
-    key_guards: bool | None = None
     local_retention: Duration | None = None
     local_retention_ms: int | None = None
     local_retention_bytes: int | str | None = None
@@ -76,10 +75,6 @@ class TopicLimits:
             if self.cleanup not in _CLEANUPS:
                 raise UnknownOption(f"cleanup: expected 'delete' or 'compact', got {self.cleanup!r}")
             settings.cleanup = _CLEANUPS[self.cleanup]
-        if self.key_guards is not None:
-            if type(self.key_guards) is not bool:
-                raise UnknownOption(f"key_guards: expected true or false, got {shown(self.key_guards)}")
-            settings.key_guards = self.key_guards
         for name in _DURATIONS:
             duration, in_ms = getattr(self, name), f"{name}_ms"
             if duration is not None:

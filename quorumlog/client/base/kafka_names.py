@@ -35,6 +35,7 @@ INSTEAD: Final = {
     "transactional_id": "for a producer whose identity survives restarts, use client.outbox(name)",
     "isolation_level": "consumers only ever read committed records",
     # Available under another name or on another class.
+    "key_guards": "remove it, because `if_unchanged` and expect_newest() need no topic setting",
     "Client.produce": _PRODUCER,
     "Client.send": _PRODUCER,
     "Client.subscribe": _CONSUMER,

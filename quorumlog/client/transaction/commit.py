@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import dataclass
-from functools import partial
 from typing import Any
 
 from quorumlog.client.base import arguments
@@ -29,7 +28,6 @@ from quorumlog.client.producer.outgoing import preparation
 from quorumlog.client.producer.partitioner import PartitionChoice, Partitioner
 from quorumlog.client.tracing.activation import trace_injector
 from quorumlog.client.transaction.content import Content
-from quorumlog.client.transaction.placement import is_unplaced, placement
 from quorumlog.client.transaction.transactor import Attempt, Conditions, Transactor
 from quorumlog.proto.batch import BatchTooLarge
 from quorumlog.proto.deadline import Deadline
@@ -94,13 +92,18 @@ async def commit(
     Set `again` when retrying after an unknown outcome, so that records already committed are not resent.
     """
     choice = PartitionChoice(connection, options.partitioner)
-    topics = dict.fromkeys([*content.topics, *(each.topic for each in content.guards if is_unplaced(each))])
-    counts = {topic: await choice.count(topic, deadline) for topic in topics}
+    counts = {topic: await choice.count(topic, deadline) for topic in content.topics}
     for topic, delay_ms in content.delays_ms.items():
         await connection.delays.require_timers("a delayed job in a transaction", deadline)
         await connection.delays.check(topic, delay_ms, deadline)
-    place = partial(placement, content, choice, counts)
-    partitions, guards = place() if options.partitioner is None else await off_loop(place)
+
+    def place() -> list[int]:
+        return [
+            choice.choose(sent.topic, sent.record.key, sent.partition, counts[sent.topic])
+            for sent in content.records
+        ]
+
+    partitions = place() if options.partitioner is None else await off_loop(place)
     tracing = connection.tracing
     with nullcontext() if tracing is None else tracing.transact(content.topics, content.headers) as span:
         if span is not None:
@@ -111,7 +114,7 @@ async def commit(
             raise RecordTooLarge(f"transaction: {error}") from error
         except (ValueError, MemoryError) as error:
             raise EncodingFailed(f"transaction: {error}") from error
-        conditions = Conditions(guards, content.commit, content.settles, span)
+        conditions = Conditions(content.guards, content.commit, content.settles, span)
         try:
             attempt = await transactor.commit(placed, conditions, deadline, mark, again=again)
         except OutOfSequence:

@@ -162,29 +162,6 @@ class AsyncTransaction(Surface, Generic[K, V]):
         )
         self._content.guards.append(guard)
 
-    def expect_unchanged(
-        self, topic: str, partition: int | None = None, key: K | None = None, offset: int | None = None
-    ) -> None:
-        """Commit only if no record at or after `offset` in the partition has this key.
-
-        Pass the offset up to which you have read. Leaving the block raises GuardFailed if the key was
-        written, or if the nodes cannot tell: they track only recent keys, and only in topics with
-        `key_guards`. expect_newest() has neither limit.
-
-        `key` and `offset` are required. Without `partition`, the guard is on the partition that gets the key.
-        If you name one, and send() chooses another for the key, leaving the block raises InvalidRequest.
-        """
-        self._check_open()
-        end = arguments.whole_number("offset", offset, 0, arguments.OFFSET_MAX)
-        guard = arguments.request(service_pb2.TransactGuard, topic=topic, next_offset=end)
-        if partition is not None:
-            guard.partition = arguments.partition_number(partition)
-        _, raw, *_ = self._options.checked(None, key, None, None, None, 0)
-        if raw is None:
-            raise errors.WrongType("key: expected a key, got None")
-        guard.key = raw
-        self._content.guards.append(guard)
-
     def expect_topic(self, topic: str, topic_id: int) -> None:
         """Commit only if the topic still has this id, that is, it has not been deleted and recreated."""
         self._check_open()

@@ -42,9 +42,8 @@ LIMITS = click.option(
     multiple=True,
     metavar="KEY=VALUE",
     help="a topic setting (may be repeated), such as retention=7d, retention_bytes=10GB, "
-    "retention_records=1000000, cleanup=compact, local_retention=1d, max_record_bytes=100KB or "
-    "key_guards=true (conditional writes per key); retention"
-    " applies per partition; Kafka's setting names also work",
+    "retention_records=1000000, cleanup=compact, local_retention=1d or max_record_bytes=100KB; "
+    "retention applies per partition; Kafka's setting names also work",
 )
 _one = click.argument("topic", metavar="NAME", shell_complete=complete_topics)
 
@@ -61,8 +60,6 @@ def config_of(given: Sequence[str]) -> dict[str, Any]:
         is_number = value.removeprefix("-").isdecimal() and value.isascii()
         if is_number:
             config[key] = int(value)
-        elif key.replace(".", "_") == "key_guards":
-            config[key] = {"true": True, "false": False}.get(value.lower(), value)
         else:
             config[key] = size(value) if key.replace(".", "_").endswith("bytes") else value
     return config
@@ -101,7 +98,6 @@ def describe_settings(topic: Topic) -> list[str]:
         "max_compaction_lag": exact_duration(topic.max_compaction_lag_ms),
         "delete_retention": exact_duration(topic.delete_retention_ms),
         "max_record_bytes": topic.max_record_bytes and exact_size(topic.max_record_bytes),
-        "key_guards": topic.key_guards and "true",
         "local_retention": topic.local_retention_ms and exact_duration(topic.local_retention_ms),
         "local_retention_bytes": topic.local_retention_bytes and exact_size(topic.local_retention_bytes),
     }
@@ -173,8 +169,8 @@ async def _alter(config: dict[str, Any], topic_id: int | None, options: Options)
 @click.option(
     "--force",
     is_flag=True,
-    help="proceed even if the topic has records with keys, is compacted or has per-key conditional writes "
-    "(key_guards), although keys move to other partitions",
+    help="proceed even if the topic has records with keys or is compacted, "
+    "although keys move to other partitions",
 )
 async def add_partitions(options: Options) -> int:
     """Add partitions to a topic.

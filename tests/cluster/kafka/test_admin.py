@@ -109,10 +109,8 @@ def test_create_partitions(wire, client, validate_only):
         )
 
     wire.create("t", 2, {"cleanup.policy": "compact"})
-    client.create_topic("guarded", cleanup="compact", key_guards=True)
     assert grow("t", 2) == grow("t", 1) == ErrorCode.invalid_partitions
     assert grow("absent", 2) == ErrorCode.unknown_topic_or_partition
-    assert grow("guarded", 2) == ErrorCode.invalid_request
     assert grow("t", 5) == ErrorCode.none
     assert len(wire.describe("t").partitions) == (2 if validate_only else 5)
 
@@ -245,7 +243,7 @@ def test_concurrent_incremental_changes_of_a_topic_are_all_kept(quorumlog_kafka,
 
 def test_native_settings_are_shown_and_kept(wire, client):
     wire.create("t", configs=LIMITS)
-    client.alter_topic("t", cleanup="compact", retention_ms=7_000, key_guards=True, max_record_bytes=99)
+    client.alter_topic("t", cleanup="compact", retention_ms=7_000, max_record_bytes=99)
     expected = LIMITS | {"cleanup.policy": "compact,delete", "retention.ms": "7000"}
     assert set_configs(wire, "t") == expected
     assert alter(wire, "IncrementalAlterConfigs", "t", {"segment.ms": "5"}) == ErrorCode.none
@@ -253,7 +251,7 @@ def test_native_settings_are_shown_and_kept(wire, client):
     assert alter(wire, "AlterConfigs", "t", {"cleanup.policy": "compact"}) == ErrorCode.none
     assert set_configs(wire, "t") == {"cleanup.policy": "compact"}
     topic = client.describe_topic("t", consistency="linearizable")
-    assert (topic.key_guards, topic.max_record_bytes, topic.retention_ms or 0) == (True, 99, 0)
+    assert (topic.max_record_bytes, topic.retention_ms or 0) == (99, 0)
 
 
 def test_describe_configs_by_name_with_synonyms(wire):

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
-
 import pytest
 from kio.schema.errors import ErrorCode
 
-from quorumlog.client import GuardFailed
-from quorumlog.node.service.appending.append_request import KEY_HASHES_MAX
 from quorumlog.proto.kafka import compression
 from quorumlog.testing.kafka import KafkaCluster
-from tests.support.kafka.wire import Record, Wire, batch, fetching, production
+from tests.support.kafka.wire import Wire, batch, fetching, production
 
 MIB = 1 << 20
 
@@ -24,26 +20,6 @@ def test_an_uncompressed_record_above_the_limit_of_the_node_is_refused(quorumlog
         assert "limits.record_bytes" in refused.error_message
         assert wire.produce("t", batch(bytes(MIB), bytes(MIB))).base_offset == 0
         assert wire.produce("t", batch(bytes(2 * MIB), codec=compression.GZIP)).base_offset == 2
-
-
-@pytest.mark.parametrize("extra", [0, 1])
-def test_the_limit_on_key_hashes_applies_to_the_whole_request(quorumlog_kafka, extra):
-    """Without hashes, a key guard fails after any append to its partition."""
-    counts = KEY_HASHES_MAX - 1 + extra, 1
-    partitions = [
-        {"index": number, "records": batch(*[Record(b"v", b"other")] * count)}
-        for number, count in enumerate(counts)
-    ]
-    client = quorumlog_kafka.client()
-    with Wire(quorumlog_kafka.bootstrap_servers) as wire:
-        client.create_topic("t", partitions=2, key_guards=True)
-        topics = [{"name": "t", "partition_data": partitions}]
-        (response,) = wire.call("Produce", 9, acks=-1, timeout=15_000, topic_data=topics).responses
-        assert [each.error_code for each in response.partition_responses] == [0, 0]
-        refusal = pytest.raises(GuardFailed, match="written before offset") if extra else nullcontext()
-        with refusal, client.transaction() as transaction:
-            transaction.expect_unchanged("t", 1, b"mine", 0)
-            transaction.send("t", b"v", b"mine", partition=1)
 
 
 @pytest.fixture

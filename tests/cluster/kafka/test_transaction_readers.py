@@ -143,7 +143,7 @@ def test_a_queue_and_a_group_reach_the_end_past_markers(quorumlog_kafka, wire):
 
 def test_a_table_writes_conditionally_between_transactions(quorumlog_kafka, wire):
     client, producer = quorumlog_kafka.client(), Transactional(wire)
-    client.create_topic("accounts", config={"cleanup": "compact", "key_guards": True})
+    client.create_topic("accounts", config={"cleanup": "compact"})
     with client.table("accounts") as table:
         for number in range(4):
             producer.write("accounts", Record(b"%d" % number, b"balance"))

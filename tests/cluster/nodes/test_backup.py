@@ -48,7 +48,7 @@ def test_a_new_cluster_has_the_log_as_of_one_entry(start_cluster: StartCluster, 
     cluster = start_cluster(settings=SETTINGS)
     servers, backups = cluster.bootstrap_servers, str(tmp_path / "backups")
     with Client(servers) as client:
-        topic = client.create_topic(TOPIC, 2, retention="7d", key_guards=True)
+        topic = client.create_topic(TOPIC, 2, retention="7d")
     with Load("one", servers, TOPIC, 0) as one, Load("two", servers, TOPIC, 1) as two:
         one.wait_for_more(300)
         quorumlog("backup", backups, "--servers", ",".join(servers))

@@ -12,9 +12,23 @@ INTERNAL = ""  # no program notices it
 PYTHON_API = {
     r".*\.read_key: the default of count was 1000, is None": "`count=1000`",
     r".*\.AsyncTable: parameter consistency is new and required": INTERNAL,  # only a client makes one
+    r".*Transaction\.expect_unchanged: is gone": "Replace `expect_unchanged()`",
+    r".*Consumer\.high_watermark: is gone": "`high_watermark()`",
+    r".*(: parameter key_guards|\.Topic\.key_guards:) is gone": "`key_guards`",
+    r".*\.Topic: parameter \w+ is no longer at position 1[4-7]": INTERNAL,  # only a client makes one
 }
-PROTOS = {}
-OUTPUT = {}
+PROTOS = {
+    r".*\.(ReadValue(\.\w+)?|TopicBatch\.read|TransactGuard\.read): .* is gone": "`ReadValue`",
+    r".*\.accepts_packed: .* is gone": "`accepts_packed`",
+    r".*\.forwards_to_members: .* is gone": "`forwards_to_members`",
+    r".*\.has_append_times: .* is gone": "`has_append_times`",
+    r".*\.unsubscribed_delayed: .* is gone": "`unsubscribed_delayed`",
+    r".*\.Hello\.takes_short: .* is gone": INTERNAL,
+}
+OUTPUT = {
+    r"topic .*\.key_guards is gone": "`key_guards`",
+    r"/status: \.forwards_to_members is gone": "`forwards_to_members`",
+}
 EVENTS = {}
 
 

@@ -239,8 +239,7 @@ class Program:
     async def _create(self):
         random = self._random
         compaction = {"cleanup": "compact", "max_compaction_lag": "1s"} if random.random() < 0.5 else {}
-        key_guards = random.random() < 0.2
-        await self._log.create_topic(TOPIC, random.choice([1, 2, 3, 5]), key_guards=key_guards, **compaction)
+        await self._log.create_topic(TOPIC, random.choice([1, 2, 3, 5]), **compaction)
 
     async def add_partition(self):
         self._grown.add(self._topic.topic_id)

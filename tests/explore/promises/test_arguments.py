@@ -120,7 +120,6 @@ USUAL: dict[str, Any] = {
     "delete_retention": "1h",
     "expires_after": "1h",
     "max_record_bytes": 1_000_000,
-    "key_guards": True,
     "local_retention": None,
     "local_retention_bytes": None,
     "role": "consume",

@@ -106,10 +106,8 @@ async def test_a_topic_that_is_kept_forever_stays_so(source: Log, target: Log) -
 
 async def test_a_compacted_topic_keeps_its_settings(source: Log, target: Log) -> None:
     topic = await source.alter_topic("t", cleanup="compact", min_compaction_lag="1h", delete_retention="2h")
-    await source.alter_topic("t", key_guards=True)
     await copy(source, target)
     made = await target.describe_topic("t")
-    assert made.key_guards
     for name in ("cleanup", "min_compaction_lag_ms", "max_compaction_lag_ms", "delete_retention_ms"):
         assert getattr(made, name) == getattr(topic, name)
 

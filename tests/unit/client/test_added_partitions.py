@@ -7,7 +7,6 @@ import pytest
 import quorumlog
 from quorumlog.client import GuardFailed, InvalidRequest, ProducerRecord
 from quorumlog.client.table.follower import TableFollower
-from quorumlog.node.machine import feature_level
 from quorumlog.node.service import topics
 from quorumlog.proto.partitioning import partition_of_key
 from tests.explore.model.kafka import send_as_kafka
@@ -72,15 +71,10 @@ async def test_a_topic_that_cannot_be_searched_in_time_needs_force(log, monkeypa
         await log.add_partitions("orders", 2)
 
 
-@pytest.mark.parametrize("level", [7, feature_level.NEWEST_LEVEL])
-@pytest.mark.parametrize("key_guards", [False, True])
 @pytest.mark.parametrize("exists", [False, True])
-async def test_a_compare_and_set_sees_a_write_to_a_new_partition(
-    tmp_path, monkeypatch, lagging, level, key_guards, exists
-):
-    monkeypatch.setattr(feature_level, "NEWEST_LEVEL", level)
+async def test_a_compare_and_set_sees_a_write_to_a_new_partition(tmp_path, lagging, exists):
     async with quorumlog.open_async(tmp_path) as log:
-        await log.create_topic("stock", key_guards=key_guards)
+        await log.create_topic("stock")
         async with log.table("stock") as table:
             await table.put(KEY if exists else b"other", b"10")
             entry = await table.entry(KEY)
@@ -92,10 +86,9 @@ async def test_a_compare_and_set_sees_a_write_to_a_new_partition(
             assert await table.update(KEY, lambda value: value + b"1") == b"01"
 
 
-@pytest.mark.parametrize("key_guards", [False, True])
-async def test_a_compare_and_set_sees_a_writer_with_a_former_partition_count(tmp_path, lagging, key_guards):
+async def test_a_compare_and_set_sees_a_writer_with_a_former_partition_count(tmp_path, lagging):
     async with quorumlog.open_async(tmp_path) as log:
-        await log.create_topic("stock", 2, key_guards=key_guards)
+        await log.create_topic("stock", 2)
         await log.append("stock", b"other")
         await log.add_partitions("stock", 3, force=True)
     async with quorumlog.open_async(tmp_path) as log, log.table("stock") as table:
@@ -106,21 +99,3 @@ async def test_a_compare_and_set_sees_a_writer_with_a_former_partition_count(tmp
         await log.append("stock", b"0", key=KEY, partition=1)
         with pytest.raises(GuardFailed):
             await table.put(KEY, b"9", if_unchanged=entry)
-
-
-async def test_a_guard_without_a_partition_is_refused_once_keys_have_moved(log):
-    async def write(*partitions):
-        async with log.transaction() as transaction:
-            for partition in partitions:
-                transaction.expect_unchanged("stock", partition, KEY, ends[partition or 0])
-            transaction.send("stock", b"value", KEY)
-
-    await log.create_topic("stock", key_guards=True)
-    ends = {0: 0}
-    await write(None)
-    await log.add_partitions("stock", 2, force=True)
-    ends = await log.end_offsets("stock")
-    with pytest.raises(InvalidRequest, match="each of the 2 partitions"):
-        await write(None)
-    await write(0, 1)
-    assert await log.end_offsets("stock") == {0: 1, 1: 1}

@@ -169,7 +169,7 @@ async def test_seeking_anywhere_a_consumer_may_start(both: Both) -> None:
             assert (await consumer.getone()).offset == 0
             await consumer.seek_to_end(ONE)
             assert await consumer.getmany(20) == []
-            assert await consumer.highwater(*ONE) == await consumer.high_watermark(*ONE)
+            assert await consumer.highwater(*ONE) == (await client.end_offsets("one"))[0]
             with pytest.raises(errors.UnknownOption, match="offset: expected"):
                 await consumer.seek("one", 0, "begin")
             with pytest.raises(errors.UnknownPartition):

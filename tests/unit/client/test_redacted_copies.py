@@ -73,13 +73,12 @@ async def test_the_dead_letters_of_process_are_erased(tmp_path):
         assert await values(log, "dead") == [b"kept"]
 
 
-@pytest.mark.parametrize("key_guards", [False, True])
 @pytest.mark.parametrize("is_erased", [False, True])
 @in_virtual_time
-async def test_a_table_does_not_write_a_redacted_value_back(tmp_path, monkeypatch, key_guards, is_erased):
+async def test_a_table_does_not_write_a_redacted_value_back(tmp_path, monkeypatch, is_erased):
     monkeypatch.setattr("quorumlog.client.table.follower._LOOK_S", 1e6)
     async with quorumlog.open_async(tmp_path, settings={"log.segment_entries": 16}) as log:
-        await log.create_topic("users", key_guards=key_guards)
+        await log.create_topic("users")
         async with log.table("users") as table:
             await table.put(b"alan", b"kept")
             written = await table.put(b"ada", SECRET)

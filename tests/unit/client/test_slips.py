@@ -183,7 +183,6 @@ async def test_no_call_takes_an_unknown_offset_for_a_position(node):
             lambda: first(end={0: unknown, 1: unknown}),
             lambda: seek(unknown),
             lambda: guard("expect_end", unknown),
-            lambda: guard("expect_unchanged", b"key", unknown),
             lambda: client.scan("orders", start=unknown),
             lambda: client.scan("orders", start={0: unknown}),
             lambda: client.read("orders", unknown, partition=0),

@@ -26,8 +26,6 @@ from quorumlog.client.table import follower
 from quorumlog.embedded.log import AsyncEmbeddedLog
 from tests.support.waiting import UNIT_S, until
 
-with_and_without_key_guards = pytest.mark.parametrize("key_guards", [False, True])
-
 
 @pytest.fixture
 async def log(tmp_path: Path) -> AsyncIterator[AsyncEmbeddedLog]:
@@ -68,10 +66,10 @@ def lag(monkeypatch: pytest.MonkeyPatch) -> Lag:
     return Lag(monkeypatch)
 
 
-async def recreate(log: AsyncEmbeddedLog, key: bytes, *, key_guards: bool = False) -> None:
+async def recreate(log: AsyncEmbeddedLog, key: bytes) -> None:
     """Replace the topic with one whose only record has this key."""
     await log.delete_topic("t")
-    await log.create_topic("t", key_guards=key_guards)
+    await log.create_topic("t")
     await log.append("t", b"successor", key=key)
 
 
@@ -79,9 +77,8 @@ async def stored(log: AsyncEmbeddedLog) -> list[bytes | None]:
     return [record.value async for record in log.consumer("t", end="latest")]
 
 
-@with_and_without_key_guards
-async def test_a_key_can_be_created_once_its_deletion_is_acknowledged(log, lag, key_guards):
-    await log.create_topic("t", key_guards=key_guards)
+async def test_a_key_can_be_created_once_its_deletion_is_acknowledged(log, lag):
+    await log.create_topic("t")
     async with log.table("t") as table:
         await table.put(b"k", b"old")
         lag.begin()
@@ -103,14 +100,13 @@ async def test_an_entry_from_a_table_that_is_ahead_passes(log, lag):
     assert await stored(log) == [b"1", b"2", b"3"]
 
 
-@with_and_without_key_guards
-async def test_an_entry_of_a_deleted_topic_fails_on_its_successor(log, lag, key_guards):
-    await log.create_topic("t", key_guards=key_guards)
+async def test_an_entry_of_a_deleted_topic_fails_on_its_successor(log, lag):
+    await log.create_topic("t")
     async with log.table("t") as table:
         await table.put(b"k", b"old")
         entry = await table.entry(b"k")
         lag.begin()
-        await recreate(log, b"k", key_guards=key_guards)
+        await recreate(log, b"k")
         with pytest.raises(GuardFailed):  # before the table has noticed
             await lag.end_during(table, table.put(b"k", b"stale", if_unchanged=entry))
         current = await table.entry(b"k")

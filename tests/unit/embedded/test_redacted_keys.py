@@ -287,7 +287,7 @@ async def test_a_lagging_projection_gets_a_tombstone_in_each_partition(tmp_path,
 
 def test_a_key_that_ends_with_a_tombstone_needs_a_choice(tmp_path):
     with quorumlog.open(tmp_path) as log:
-        log.create_topic("users", 2, key_guards=True)
+        log.create_topic("users", 2)
         log.append("users", SECRET, KEY, partition=1)
         log.append("users", None, KEY, headers={"why": SECRET}, partition=0)
         with pytest.raises(InvalidRequest, match=r"tombstone=True.*tombstone=False"):

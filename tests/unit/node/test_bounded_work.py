@@ -76,15 +76,6 @@ async def test_the_last_of_many_records_is_checked(
     assert error_info(caught.value).reason == "BATCH_TOO_LARGE"
 
 
-async def test_key_hashes_are_bounded_for_a_whole_request(node: LocalNode, client: AsyncClient) -> None:
-    await client.create_topic("orders", key_guards=True)
-    request = service_pb2.ProduceRequest(batches=[batch([Record(b"", b"k")] * 5_000)] * 8)
-    with counting("recent_keys.py") as work:
-        await client._connection.call(request, write=True)
-    assert work.total < 10_000
-    assert await client.end_offsets("orders") == {0: 40_000}
-
-
 async def test_a_commit_does_not_examine_the_other_partitions_of_a_member(client: AsyncClient) -> None:
     await client.create_topic("orders", 300)
     async with client.consumer("orders", group="billing", commit="manual") as consumer:

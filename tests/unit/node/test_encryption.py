@@ -14,12 +14,11 @@ from quorumlog.backup.cluster_reader import ClusterReader
 from quorumlog.backup.maker import BackupMaker
 from quorumlog.backup.restorer import restore
 from quorumlog.backup.target import open_target
-from quorumlog.client import AsyncClient, GuardFailed, InvalidRequest, ProducerRecord, UnknownOption
+from quorumlog.client import AsyncClient, InvalidRequest, ProducerRecord, UnknownOption
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.cleaner import cleaner
 from quorumlog.node.config import key_source
 from quorumlog.node.config.key_source import KeyCommand, KeyFile
-from quorumlog.node.machine.guard.recent_keys import key_hash
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.security import key_monitor
 from quorumlog.proto import entry_pb2, service_pb2
@@ -83,36 +82,6 @@ async def test_no_way_into_the_log_leaves_a_plain_record(tmp_path: Path, keys: s
                 assert (await consumer.getone()).value == SECRET
     assert files_with(tmp_path / "log", b"dead")
     assert not any(files_with(tmp_path / "log", each) for each in (SECRET, OLD, b64encode(OLD)))
-
-
-async def write_if_unchanged(client: AsyncClient, key: bytes, since: int) -> None:
-    async with client.transaction() as transaction:
-        transaction.expect_unchanged("t", 0, key, since)
-        transaction.send("t", b"value", key)
-
-
-@pytest.mark.parametrize("is_encrypted", [False, True])
-async def test_key_guards_do_not_confirm_a_guessed_key(tmp_path: Path, keys: str, is_encrypted: bool) -> None:
-    settings = {"encryption.key_file": keys} if is_encrypted else {}
-    async with quorumlog.open_async(tmp_path / "log", settings=settings) as log:
-        await log.create_topic("t", key_guards=True)
-        await write_if_unchanged(log, SECRET, 0)
-    guess = key_hash(SECRET, b"").to_bytes(8, "little")
-    assert bool(files_with(tmp_path / "log", guess)) != is_encrypted
-
-
-async def test_a_new_key_lets_no_changed_record_through_a_guard(tmp_path: Path, keys: str) -> None:
-    async with quorumlog.open_async(tmp_path / "log", settings={"encryption.key_file": keys}) as log:
-        await log.create_topic("t", key_guards=True)
-        await write_if_unchanged(log, b"ada", 0)
-        await write_if_unchanged(log, b"bob", 0)
-        await log.use_key(id_of(NEW))
-        for other in (b"cy", b"di"):  # before and after the first batch with the new key
-            with pytest.raises(GuardFailed):
-                await write_if_unchanged(log, b"ada", 0)
-            await write_if_unchanged(log, other, 2)
-        with pytest.raises(GuardFailed, match="written at offset 2"):
-            await write_if_unchanged(log, b"cy", 2)
 
 
 @pytest.mark.slow

@@ -225,21 +225,18 @@ async def test_a_guarded_record_keeps_its_place_among_keyed_ones(own):
     assert [each.offset for each in results] == [0, 1, 2]
 
 
-async def test_an_encrypted_log_stores_one_command_and_tracks_its_keys(tmp_path):
+async def test_an_encrypted_log_stores_one_command_whose_keys_a_condition_sees(tmp_path):
     sent = records(100)
     settings = {"encryption.key_file": write_keys(tmp_path / "keys", bytes(range(32)))}
     async with quorumlog.open_async(tmp_path / "log", settings=settings) as log:
         for topic, count in PARTITIONS.items():
-            await log.create_topic(topic, count, key_guards=True)
+            await log.create_topic(topic, count)
         async with log.producer() as producer:
             await warm(producer)
             results = await asyncio.gather(*(producer.send("a", b"before", b"%d" % n) for n in range(50)))
             assert len({each.token for each in results}) <= 2
-            with pytest.raises(GuardFailed) as raised:  # noqa: PT012 - leaving the block raises it
-                async with log.transaction() as transaction:
-                    transaction.expect_unchanged("a", key=b"9", offset=results[9].offset)
-                    transaction.send("a", b"late", b"9")
-            assert raised.value.metadata["stale"] == "false"
+            with pytest.raises(GuardFailed):
+                await log.append("a", b"late", b"9", if_unchanged=None)
             results = await asyncio.gather(*(producer.send(topic, *record) for topic, record in sent))
         await check(log, sent, results)
     assert not files_with(tmp_path / "log", b"v" * 200)

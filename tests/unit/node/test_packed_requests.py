@@ -60,7 +60,7 @@ async def open_producer(node):
 
 
 async def test_the_batches_of_several_topics_get_one_result_and_their_own_offsets(node, stream):
-    assert (await stream(service_pb2.ProduceRequest(batches=[batch_of("a", [b"0", b"1"])]))).accepts_packed
+    await stream(service_pb2.ProduceRequest(batches=[batch_of("a", [b"0", b"1"])]))
     response = await stream(
         packed(batch_of("a", [b"2"]), batch_of("b", [b"x", b"y"], partition=1), batch_of("a", [b"3"]))
     )

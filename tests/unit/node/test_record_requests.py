@@ -5,8 +5,6 @@ from types import SimpleNamespace
 import grpc
 import pytest
 
-from quorumlog.client import AsyncClient
-from quorumlog.node.service.appending.append_request import KEY_HASHES_MAX
 from quorumlog.node.service.records import appender
 from quorumlog.node.service.records.grouping import groups_of
 from quorumlog.node.service.records.immediate import select_immediately
@@ -127,17 +125,6 @@ async def test_a_retry_stays_in_doubt_until_its_first_result_is_sent(node, stub)
 async def test_a_bad_request_without_a_producer_is_refused_without_a_majority(node, stub):
     node.engine.unconfirmed = 1000
     assert await reason_of(stub.Produce(write("orders"), timeout=TIMEOUT_S)) == "BAD_REQUEST"
-
-
-async def test_a_request_with_too_many_records_for_key_guards_stores_no_hashes(node):
-    async with AsyncClient(node.address) as client:
-        await client.create_topic("guarded", key_guards=True)
-    sizes = []
-    for count in (KEY_HASHES_MAX, KEY_HASHES_MAX + 1):
-        records = [{"key": b"k"}] * count
-        await RecordsStub(node.channel).Produce(write("guarded", *records), timeout=TIMEOUT_S)
-        sizes.append(node.engine.entries[-1].size)
-    assert sizes[1] < sizes[0] - KEY_HASHES_MAX
 
 
 @pytest.mark.parametrize(

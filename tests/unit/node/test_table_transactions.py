@@ -261,9 +261,8 @@ async def test_kafka_transactions_appear_when_they_commit_although_the_next_has_
             await until(lambda value=b"%d" % number: at_once(table.get(b"k")) == value)
 
 
-@pytest.mark.parametrize("key_guards", [False, True])
-async def test_an_open_kafka_transaction_holds_back_no_put_in_another_partition(node, client, key_guards):
-    await client.create_topic(TOPIC, 2, key_guards=key_guards)
+async def test_an_open_kafka_transaction_holds_back_no_put_in_another_partition(node, client):
+    await client.create_topic(TOPIC, 2)
     key = key_in(1)
     async with asyncio.timeout(TIMEOUT_S), client.table(TOPIC) as table:
         await block_first_partition(node)

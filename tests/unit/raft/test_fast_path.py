@@ -173,19 +173,6 @@ def test_a_follower_applies_in_batches_until_a_read_begins():
     assert up(follower).raft_log.applied_index == committed
 
 
-def test_a_cluster_with_a_node_that_takes_no_short_messages_commits_lone_commands():
-    cluster, leader, (older, newer) = calm()
-    leader.consensus._transport._sessions[older.name].takes_short = False
-    older.consensus._transport._sessions[leader.name].takes_short = False
-    newer.disk_delay = (0.3, 0.3)
-    began = cluster.events.now
-    for _ in range(5):
-        write(cluster, leader)
-    assert cluster.events.now - began < 0.2, "the older node's copies made the majority"
-    cluster.run_until(cluster.converged)
-    cluster.check()
-
-
 def test_the_leader_keeps_its_quorum_while_one_follower_is_always_the_slower():
     cluster, leader, (quick, slow) = calm()
     slow.disk_delay = (0.01, 0.01)
