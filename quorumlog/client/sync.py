@@ -73,6 +73,7 @@ from quorumlog.client.base.loop_thread import LoopThread, NextThread
 from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
 from quorumlog.client.base.records import K, Record, RecordBatch, V
 from quorumlog.client.base.surface import Surface, shorten
+from quorumlog.client.base.table_entry import TableEntry
 from quorumlog.client.base.topic_partition import Offsets, TopicPartition
 from quorumlog.client.base.wait_limit import WaitLimit
 from quorumlog.client.connection.connection import Connection
@@ -109,7 +110,6 @@ from quorumlog.client.reads.key_paging import KeyPage
 from quorumlog.client.reads.paging import OffsetRead, RecordPage
 from quorumlog.client.table.changes import Changes
 from quorumlog.client.table.follower import Found
-from quorumlog.client.table.store import TableEntry
 from quorumlog.client.table.table import AsyncTable
 from quorumlog.client.transaction.commit import TransactionResult
 from quorumlog.client.transaction.conditional_append import conditional_content
@@ -857,8 +857,8 @@ class Transaction(Surface, Generic[K, V]):
     def expect_newest(self, topic: str, key: K, record: Newest) -> None:
         """Commit only if `record` is still the key's newest record. The transaction need not write that key.
 
-        Pass a Record from a read, the RecordMetadata of an append, or None if the key must have no record.
-        Otherwise leaving the block raises GuardFailed. Records of other keys never cause that.
+        Pass a Record from a read, a table's entry, the RecordMetadata of a write, or None if the key must
+        have no record. Otherwise leaving the block raises GuardFailed. Other keys never cause that.
         """
         self._transaction.expect_newest(topic, key, record)
 
@@ -1311,9 +1311,9 @@ class Table(Surface, Generic[K, V]):
         return value
 
     def entry(self, key: K, *, consistency: Consistency = "committed") -> TableEntry[V] | None:
-        """Like get(), but return a TableEntry, which put() accepts as `if_unchanged`."""
+        """Like get(), but return a TableEntry, which every write accepts as `if_unchanged`."""
         raw, found = _looked_up(self, key, consistency)
-        return None if found is None else self._table._serdes.entry(raw, found)
+        return None if found is None else self._table._serdes.entry(self._table._topic, raw, found)
 
     def items(self) -> list[tuple[K, V]]:
         """Return all (key, value) pairs."""
@@ -1333,18 +1333,18 @@ class Table(Surface, Generic[K, V]):
         return _Changes(self._thread, self._table._changes())
 
     def put(
-        self, key: K, value: V | None, *, if_unchanged: TableEntry[V] | Literal[False] | None = False
+        self, key: K, value: V | None, *, if_unchanged: Newest | Literal[False] = False
     ) -> RecordMetadata:
         """Write a value, and wait until it is acknowledged and visible in this table. None deletes the key.
 
-        `if_unchanged` makes the write a compare-and-set: pass the result of entry(), even if it is None. If
-        the key has changed since, nothing is written and GuardFailed is raised. False writes unconditionally.
-        An entry of a deleted topic counts as changed, whatever a recreated topic holds. Writers of other keys
-        never make it fail.
+        `if_unchanged` makes the write a compare-and-set: pass the result of entry(), even if it is None, a
+        Record from a read, or the RecordMetadata of a write. If the key has changed since, nothing is written
+        and GuardFailed is raised. False writes unconditionally. An entry of a deleted topic counts as
+        changed, whatever a recreated topic holds. Writers of other keys never make it fail.
         """
         self._thread.check_process()
-        raw, content = self._table._serdes.key_bytes(key), self._table._serdes.value_bytes(value)
-        return self._thread.call(self._table._put, raw, content, if_unchanged, limit=_writes(self._table))
+        checked = self._table._checked(key, value, if_unchanged)
+        return self._thread.call(self._table._put, *checked, limit=_writes(self._table))
 
     def delete(self, key: K) -> RecordMetadata:
         """Write a tombstone for a key, whether or not the key exists."""
@@ -1553,8 +1553,9 @@ class Client(Surface):
         create a producer().
 
         `if_unchanged`: append only if this is still the key's newest record, and otherwise raise GuardFailed.
-        Pass a Record from a read, the RecordMetadata of an append, or None if the key must have no record. A
-        tombstone is a record. Writers of other keys never make it fail. False appends unconditionally.
+        Pass a Record from a read, a table's entry, the RecordMetadata of a write, or None if the key must
+        have no record. A tombstone is a record. Writers of other keys never make it fail. False appends
+        unconditionally.
         """
         if if_unchanged is not False:
             record = ProducerRecord(value, key, headers, partition, timestamp_ms)

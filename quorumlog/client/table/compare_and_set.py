@@ -9,26 +9,27 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Any, TypeAlias
+from copy import copy
+from typing import TypeAlias
 
-from quorumlog.client.base import arguments, errors
+from quorumlog.client.base import errors
 from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.base.records import Record
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.connection.topic_ids import current_topic
 from quorumlog.client.producer.outgoing import ProducerRecord
 from quorumlog.client.table.follower import KeyWatch, TableFollower
-from quorumlog.client.table.store import TableEntry, TopicEntry
 from quorumlog.client.transaction.conditional_append import content_of
 from quorumlog.client.transaction.content import Content
-from quorumlog.proto.service_pb2 import NewestRecord, TransactGuard
+from quorumlog.proto.service_pb2 import TransactGuard
 
 ConditionalAppend: TypeAlias = Callable[[Content], Awaitable[RecordMetadata]]
 ReadRecord: TypeAlias = Callable[..., Awaitable[Record]]
+_Place: TypeAlias = tuple[int, int]  # a partition and an offset
 
 
 class CompareAndSet:
-    """Writes a value only if the key's newest record is still that of an entry."""
+    """Writes a value only if the key's newest record is still the one that was read."""
 
     def __init__(
         self,
@@ -44,17 +45,19 @@ class CompareAndSet:
         self._append = append
         self._read = read
 
-    async def put(self, key: bytes, value: bytes | None, read: TableEntry[Any] | None) -> RecordMetadata:
-        """Raise GuardFailed if the key has changed. For `read`, None means that the key has no value."""
+    async def put(self, guard: TransactGuard, value: bytes | None) -> RecordMetadata:
+        """Write the key of a guard from newest_guard(). Raise GuardFailed if the key has changed."""
+        key, newest = guard.key, guard.newest
+        read = (newest.partition, newest.offset) if newest.HasField("offset") else None
         follower, deadline = self._follower, self._connection.deadline()
         while True:
             await follower.loaded()  # it may have begun to reload
             topic_id = follower.topic_id
             try:
-                if isinstance(read, TopicEntry) and read.topic_id not in (0, topic_id):
+                if guard.topic_id not in (0, topic_id):
                     await current_topic(self._connection, self._topic, topic_id)
                     break
-                written = await self._attempt(key, value, read, topic_id)
+                written = await self._attempt(guard, value, read, topic_id)
             except errors.TopicReplaced as error:
                 if error.outcome_unknown or deadline.is_over:
                     raise
@@ -63,28 +66,28 @@ class CompareAndSet:
                 continue
             if written is not None:
                 return written
-            if deadline.is_over or not await self._shows(key, read):
+            # A record of a deleted topic can have the entry's position, and differ only in its append time.
+            if deadline.is_over or newest.append_time_ms or not await self._shows(key, read):
                 break
         raise errors.GuardFailed(f"{self._topic}: the key {key!r} has changed since it was read")
 
     async def _attempt(
-        self, key: bytes, value: bytes | None, read: TableEntry[Any] | None, topic_id: int
+        self, given: TransactGuard, value: bytes | None, read: _Place | None, topic_id: int
     ) -> RecordMetadata | None:
         """Return None if the guard has failed. The table then has what the leader has found."""
-        newest = NewestRecord(or_tombstone=True)
-        if read is not None:
-            newest = arguments.request(NewestRecord, partition=read.partition, offset=read.offset)
-        guard = TransactGuard(topic=self._topic, topic_id=topic_id, key=key, newest=newest)
-        with self._follower.watching(key) as watch:
+        guard = copy(given)
+        guard.topic_id = topic_id
+        guard.newest.or_tombstone = read is None  # a table's read of a deleted key returns nothing
+        with self._follower.watching(guard.key) as watch:
             try:
-                return await self._send(key, value, read, guard)
+                return await self._send(guard, value, read)
             except errors.GuardFailed as error:
                 if error.metadata.get("guard") == "newest":
                     await self._learn(watch, read, error, topic_id)
         return None
 
     async def _learn(
-        self, watch: KeyWatch, read: TableEntry[Any] | None, failure: errors.GuardFailed, topic_id: int
+        self, watch: KeyWatch, read: _Place | None, failure: errors.GuardFailed, topic_id: int
     ) -> None:
         """Wait for the record that has failed a guard. If that does not change the entry, correct it."""
         follower, found = self._follower, failure.metadata
@@ -101,19 +104,15 @@ class CompareAndSet:
                 )
             await follower.correct(watch, record)
 
-    async def _send(
-        self, key: bytes, value: bytes | None, read: TableEntry[Any] | None, guard: TransactGuard
-    ) -> RecordMetadata:
+    async def _send(self, guard: TransactGuard, value: bytes | None, read: _Place | None) -> RecordMetadata:
         # The key stays in its partition, where its order does not depend on append times.
-        partition = (
-            read.partition if read is not None and read.partition in self._follower.positions else None
-        )
-        content = content_of(self._topic, ProducerRecord(value, key, None, partition))
+        partition = read[0] if read is not None and read[0] in self._follower.positions else None
+        content = content_of(self._topic, ProducerRecord(value, guard.key, None, partition))
         content.guards.append(guard)
         return await self._append(content)
 
-    async def _shows(self, key: bytes, read: TableEntry[Any] | None) -> bool:
-        """Return whether the table's entry of the key is `read`."""
+    async def _shows(self, key: bytes, read: _Place | None) -> bool:
+        """Return whether the table's entry of the key is at `read`."""
         await self._follower.loaded()
         found = self._follower.get(key)
-        return (found and found[0].place) == (read and read.place)
+        return (found and found[0].place) == read

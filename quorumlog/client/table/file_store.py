@@ -28,8 +28,9 @@ from typing import Final, TypeAlias
 
 from quorumlog.client.base.errors import InvalidRequest
 from quorumlog.client.base.records import Record
+from quorumlog.client.base.table_entry import TableEntry
 from quorumlog.client.consumer.history import Mark, marks_of
-from quorumlog.client.table.store import STEP_RECORDS, TableEntry
+from quorumlog.client.table.store import STEP_RECORDS
 
 logger = logging.getLogger("quorumlog.client")
 

@@ -3,43 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final, Generic, NamedTuple, Protocol, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
-from quorumlog.client.base.records import Record, V
+from quorumlog.client.base.records import Record
+from quorumlog.client.base.table_entry import TableEntry
 from quorumlog.client.consumer.history import Mark, marks_of
 
 STEP_RECORDS: Final = 1_000  # in one turn of the event loop; SQLite takes up to 20 ms for them
-
-
-class TableEntry(NamedTuple, Generic[V]):
-    """A key's newest value and the position of its record. The position identifies the version."""
-
-    value: V
-    partition: int
-    offset: int
-    timestamp_ms: int  #: The producer's timestamp, in milliseconds since the Unix epoch.
-
-    @property
-    def place(self) -> tuple[int, int]:
-        """The (partition, offset) of the record."""
-        return self.partition, self.offset
-
-
-class TopicEntry(TableEntry[V]):
-    """A TableEntry that knows its topic's id, because a recreated topic has the same positions.
-
-    The id is not a field, so programs still unpack four values, and equality ignores it.
-    """
-
-    topic_id = 0  # unknown
-
-    def __repr__(self) -> str:
-        return repr(TableEntry(*self))
-
-    def _replace(self, /, **fields: Any) -> TopicEntry[V]:
-        entry = super()._replace(**fields)
-        entry.topic_id = self.topic_id
-        return entry
 
 
 class Store(Protocol):

@@ -11,6 +11,7 @@ from quorumlog.client.base import arguments
 from quorumlog.client.base.arguments import Headers
 from quorumlog.client.base.errors import (
     EncodingFailed,
+    GuardFailed,
     OutOfSequence,
     RecordTooLarge,
     TopicReplaced,
@@ -122,7 +123,14 @@ async def commit(
             await transactor.open(deadline)
             attempt = await transactor.commit(placed, conditions, deadline, mark)
         except TopicReplaced as error:
-            count = counts.get(error.metadata.get("topic", ""))
+            name, topic_id = error.metadata.get("topic", ""), int(error.metadata.get("topic_id", 0))
+            if not error.outcome_unknown and any(
+                each == name and was < topic_id for each, was in content.entry_ids
+            ):
+                raise GuardFailed(
+                    f"{name}: the topic was recreated since the key's entry was read"
+                ) from error
+            count = counts.get(name)
             if (
                 count is None
                 or "partitions" not in error.metadata

@@ -36,7 +36,7 @@ def conditional_content(
     topic, checked, _ = content.records[0]
     if checked.size > RECORD_BYTES_MAX:
         raise errors.RecordTooLarge(f"record too large: at most {RECORD_BYTES_MAX} bytes, got {checked.size}")
-    content.guards.append(newest_guard("if_unchanged", if_unchanged, topic, checked.key, record.key))
+    content.expect_newest(newest_guard("if_unchanged", if_unchanged, topic, checked.key, record.key))
     return content
 
 

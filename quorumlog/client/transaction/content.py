@@ -48,11 +48,18 @@ class Content:
 
     records: list[Sent] = field(default_factory=list)
     guards: list[service_pb2.TransactGuard] = field(default_factory=list)
+    entry_ids: set[tuple[str, int]] = field(default_factory=set)  # topics whose entries the guards name
     commit: service_pb2.GroupCommit | None = None
     settles: list[service_pb2.JobSettle] = field(default_factory=list)
     delays_ms: dict[str, int] = field(default_factory=dict)  # by topic: the longest delay of a job
     letter_topics: tuple[str, ...] = ()  # those that get dead letters, which a redaction must find
     size: int = 0  # bytes of the records, at most
+
+    def expect_newest(self, guard: service_pb2.TransactGuard) -> None:
+        """Add a guard that newest_guard() has made."""
+        self.guards.append(guard)
+        if guard.topic_id:
+            self.entry_ids.add((guard.topic, guard.topic_id))
 
     def add(
         self,

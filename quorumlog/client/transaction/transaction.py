@@ -133,23 +133,24 @@ class AsyncTransaction(Surface, Generic[K, V]):
         if delay_ms:
             headers = (*(arguments.header_pairs(headers) if headers else ()), Delay(delay_ms, topic).header)
         checked = self._options.checked(value, key, headers, partition, timestamp_ms, now_ms)
-        guards = []
+        guard = None
         if if_unchanged is not False:
-            guards.append(newest_guard("if_unchanged", if_unchanged, topic, checked[1], key))
+            guard = newest_guard("if_unchanged", if_unchanged, topic, checked[1], key)
         self._content.add(topic, *checked)
-        self._content.guards += guards
+        if guard is not None:
+            self._content.expect_newest(guard)
         if delay_ms:
             self._content.note_delay(topic, delay_ms)
 
     def expect_newest(self, topic: str, key: K, record: Newest) -> None:
         """Commit only if `record` is still the key's newest record. The transaction need not write that key.
 
-        Pass a Record from a read, the RecordMetadata of an append, or None if the key must have no record.
-        Otherwise leaving the block raises GuardFailed. Records of other keys never cause that.
+        Pass a Record from a read, a table's entry, the RecordMetadata of a write, or None if the key must
+        have no record. Otherwise leaving the block raises GuardFailed. Other keys never cause that.
         """
         self._check_open()
         _, raw, *_ = self._options.checked(None, key, None, None, None, 0)
-        self._content.guards.append(newest_guard("record", record, arguments.topic_name(topic), raw, key))
+        self._content.expect_newest(newest_guard("record", record, arguments.topic_name(topic), raw, key))
 
     def expect_end(self, topic: str, partition: int, offset: int) -> None:
         """Commit only if the partition's end offset is still `offset`.

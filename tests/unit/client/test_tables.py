@@ -305,12 +305,6 @@ def test_programs_without_asyncio(tmp_path: Path) -> None:
             assert repr(users) == "<Table 'users': open>"
 
 
-async def test_if_unchanged_takes_an_entry(log: AsyncEmbeddedLog) -> None:
-    async with log.table("users") as users:
-        with pytest.raises(WrongType, match=r"expected the result of entry\(\), got True"):
-            await users.put(b"ada", b"tea", if_unchanged=True)  # type: ignore[arg-type]
-
-
 KEYS = [b"key%d" % number for number in range(40)]
 
 
