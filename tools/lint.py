@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final, TypeGuard
 
 from quorumlog.proto.features import FLOOR_LEVEL, Feature
+from tools.unused_modules import unused_modules
 
 ROOT: Final = Path(__file__).parent.parent
 PACKAGES: Final = (
@@ -342,6 +343,7 @@ def main() -> int:
             found += unheld_threads(name, (ROOT / name).read_text())
     for path in sorted((ROOT / "tests").rglob("*.py")):
         found += imports_of_tests(path.relative_to(ROOT).as_posix(), path.read_text())
+    found += unused_modules(ROOT)
     for problem in found:
         print(problem)
     return 1 if found else 0
