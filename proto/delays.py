@@ -10,8 +10,8 @@ The partitions of the hidden topic are *lanes*. Lane k >= 1 is a FIFO queue that
 holds due timers, while their queue has enough to do. A batch's header has its longest remaining delay, as the
 difference between its first and last timestamp fields.
 
-Below feature level 8, and from clients of 0.8.0, the job itself goes through such lanes, in the topic
-`_later.<group id>`. Workers then read it from lane 0, and TOPIC_HEADER names its topic.
+Data from below feature level 8 can have *hidden jobs*, which wait in such lanes themselves, in the topic
+`_later.<group id>`. TOPIC_HEADER names their own topic, to which the leader moves them when they are due.
 """
 
 from __future__ import annotations
@@ -28,10 +28,11 @@ LANES: Final = 17
 PARTITIONS: Final = LANES + 1
 READY: Final = 0
 PREFIX: Final = "_later."
-DUE_JOBS: Final = "(due jobs)"  # in place of a hidden topic's name, where lag is shown by topic
 MAX_DELAY_MS: Final = 365 * 86_400_000
 LEVEL_7_RETRY_MS: Final = 2**32 - 1  # the longest delay of a retry that all nodes can store below level 8
 DELAY_HEADER: Final = "quorumlog-delay"
+ATTEMPTS_HEADER: Final = "quorumlog-attempts"  # that had failed before the leader appended the job
+QUEUE_HEADERS: Final = DELAY_HEADER, ATTEMPTS_HEADER  # neither a worker nor a dead letter gets these
 TOPIC_HEADER: Final = "quorumlog-topic"
 EXPIRES_HEADER: Final = "quorumlog-expires"  # milliseconds since 1970; the job expires at that time
 
@@ -61,6 +62,19 @@ class Delay(NamedTuple):
         return None
 
 
+def attempts_of(headers: Iterable[tuple[str, bytes]]) -> int:
+    """Return the number of a job's attempts that had failed before it was appended."""
+    value = dict(headers).get(ATTEMPTS_HEADER) or b""
+    return int(value) if value.isdigit() and len(value) < 10 else 0  # a timer has 32 bits for it
+
+
+def own_topic_of(headers: Iterable[tuple[str, bytes]]) -> str:
+    """Return the name of the topic that a hidden job was sent to. A redrive may have added another."""
+    return next(
+        (value.decode(errors="replace") for name, value in headers if name == TOPIC_HEADER and value), ""
+    )
+
+
 def in_copy(headers: Headers, topic: str, new_name: str) -> Headers | None:
     """Return a delayed job's headers for a copy of its topic, where its delay begins again; else None."""
     if not headers or (delay := Delay.of(headers, topic)) is None:
@@ -69,7 +83,7 @@ def in_copy(headers: Headers, topic: str, new_name: str) -> Headers | None:
 
 
 def topic_of(group_id: int) -> str:
-    """Return the name of the hidden topic that holds a queue's delayed jobs below feature level 8."""
+    """Return the name of the hidden topic that holds a queue's hidden jobs."""
     return f"{PREFIX}{group_id}"
 
 

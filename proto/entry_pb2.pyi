@@ -188,18 +188,20 @@ class Operation(_message.Message):
     def __init__(self, append: _Optional[_Union[Append, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopic, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopic, _Mapping]] = ..., open_producer: _Optional[_Union[OpenProducer, _Mapping]] = ..., set_sync_policy: _Optional[_Union[SetSyncPolicy, _Mapping]] = ..., move_log_start: _Optional[_Union[MoveLogStart, _Mapping]] = ..., set_feature_level: _Optional[_Union[SetFeatureLevel, _Mapping]] = ..., guard: _Optional[_Union[Guard, _Mapping]] = ..., transaction: _Optional[_Union[Transaction, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsets, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., create_group: _Optional[_Union[CreateGroup, _Mapping]] = ..., join_group: _Optional[_Union[JoinGroup, _Mapping]] = ..., leave_group: _Optional[_Union[LeaveGroup, _Mapping]] = ..., assign_partitions: _Optional[_Union[AssignPartitions, _Mapping]] = ..., take_partitions: _Optional[_Union[TakePartitions, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroup, _Mapping]] = ..., configure_group: _Optional[_Union[ConfigureGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., configure_topic: _Optional[_Union[ConfigureTopic, _Mapping]] = ..., add_partitions: _Optional[_Union[AddPartitions, _Mapping]] = ..., move_starts: _Optional[_Union[MoveStarts, _Mapping]] = ..., archive_topic: _Optional[_Union[ArchiveTopic, _Mapping]] = ..., settle_archive: _Optional[_Union[SettleArchive, _Mapping]] = ..., redact: _Optional[_Union[Redact, _Mapping]] = ..., set_quota: _Optional[_Union[SetQuota, _Mapping]] = ..., forget_producers: _Optional[_Union[ForgetProducers, _Mapping]] = ..., set_log_limit: _Optional[_Union[SetLogLimit, _Mapping]] = ..., add_grant: _Optional[_Union[Grant, _Mapping]] = ..., remove_grant: _Optional[_Union[RemoveGrant, _Mapping]] = ..., set_role: _Optional[_Union[NamedRole, _Mapping]] = ..., use_key: _Optional[_Union[UseKey, _Mapping]] = ..., set_user: _Optional[_Union[User, _Mapping]] = ..., sync_group: _Optional[_Union[SyncGroup, _Mapping]] = ..., init_transactions: _Optional[_Union[InitTransactions, _Mapping]] = ..., add_to_transaction: _Optional[_Union[AddToTransaction, _Mapping]] = ..., stage_offsets: _Optional[_Union[StageOffsets, _Mapping]] = ..., end_transaction: _Optional[_Union[EndTransaction, _Mapping]] = ..., abort_transaction: _Optional[_Union[AbortTransaction, _Mapping]] = ..., set_bucket: _Optional[_Union[SetBucket, _Mapping]] = ..., consumer_heartbeat: _Optional[_Union[ConsumerHeartbeat, _Mapping]] = ..., move_jobs: _Optional[_Union[MoveJobs, _Mapping]] = ...) -> None: ...
 
 class Append(_message.Message):
-    __slots__ = ("topic_id", "partition", "batch", "key_hashes", "transactional_id")
+    __slots__ = ("topic_id", "partition", "batch", "key_hashes", "transactional_id", "is_private")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     BATCH_FIELD_NUMBER: _ClassVar[int]
     KEY_HASHES_FIELD_NUMBER: _ClassVar[int]
     TRANSACTIONAL_ID_FIELD_NUMBER: _ClassVar[int]
+    IS_PRIVATE_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     partition: int
     batch: _batch_pb2.BatchHeader
     key_hashes: _containers.RepeatedScalarFieldContainer[int]
     transactional_id: str
-    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., batch: _Optional[_Union[_batch_pb2.BatchHeader, _Mapping]] = ..., key_hashes: _Optional[_Iterable[int]] = ..., transactional_id: _Optional[str] = ...) -> None: ...
+    is_private: bool
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., batch: _Optional[_Union[_batch_pb2.BatchHeader, _Mapping]] = ..., key_hashes: _Optional[_Iterable[int]] = ..., transactional_id: _Optional[str] = ..., is_private: bool = ...) -> None: ...
 
 class CreateTopic(_message.Message):
     __slots__ = ("name", "partitions", "settings")

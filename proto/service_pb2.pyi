@@ -317,16 +317,18 @@ class FetchResponse(_message.Message):
     def __init__(self, batches: _Optional[_Iterable[_Union[FetchedBatch, _Mapping]]] = ..., high_watermark: _Optional[int] = ..., start_offset: _Optional[int] = ..., next_offset: _Optional[int] = ..., deletes_since: _Optional[bytes] = ..., throttled_ms: _Optional[int] = ..., token: _Optional[bytes] = ...) -> None: ...
 
 class FetchedBatch(_message.Message):
-    __slots__ = ("base_offset", "append_time_ms", "header", "body")
+    __slots__ = ("base_offset", "append_time_ms", "header", "body", "is_private")
     BASE_OFFSET_FIELD_NUMBER: _ClassVar[int]
     APPEND_TIME_MS_FIELD_NUMBER: _ClassVar[int]
     HEADER_FIELD_NUMBER: _ClassVar[int]
     BODY_FIELD_NUMBER: _ClassVar[int]
+    IS_PRIVATE_FIELD_NUMBER: _ClassVar[int]
     base_offset: int
     append_time_ms: int
     header: _batch_pb2.BatchHeader
     body: bytes
-    def __init__(self, base_offset: _Optional[int] = ..., append_time_ms: _Optional[int] = ..., header: _Optional[_Union[_batch_pb2.BatchHeader, _Mapping]] = ..., body: _Optional[bytes] = ...) -> None: ...
+    is_private: bool
+    def __init__(self, base_offset: _Optional[int] = ..., append_time_ms: _Optional[int] = ..., header: _Optional[_Union[_batch_pb2.BatchHeader, _Mapping]] = ..., body: _Optional[bytes] = ..., is_private: bool = ...) -> None: ...
 
 class FetchStreamRequest(_message.Message):
     __slots__ = ("number", "add", "remove", "credit_bytes", "consistency", "after", "require_current", "max_bytes", "encodings", "reserve_bytes", "ends_of")

@@ -62,7 +62,7 @@ UNBUDGETED: Final = {
     "node/reading/batch_loader.py:_redact": "only a batch with a redacted record, until it is rewritten",
     "node/reading/batch_loader.py:_trim": "only the first batch of a partition's backup",
     "node/security/audit_topic.py:_write_batch": "the node's own events, one small batch at a time",
-    "node/service/group/queue/dead_letters.py:append_of": "one record",
+    "node/service/group/queue/records.py:append_of": "one record",
     "node/service/group/queue/timer_lanes.py:commit": "a few records of packed timers",
 }
 ADMISSION: Final = "node/requests/admission.py"

@@ -10,16 +10,28 @@ from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.proto.encode import varint
 from quorumlog.proto.reason import Reason
-from quorumlog.proto.token import BadToken, Token
+from quorumlog.proto.token import RAFT_GROUPS_MAX, BadToken, Token
 from quorumlog.raft.consensus import Consensus
 
 RAFT_GROUP: Final = 0  # the only one today
 # A reader merges the tokens of many writes, or sends one per topic.
 TOKENS_MAX: Final = 16
+# Ends a token that comes with jobs: the index 0 of an unused Raft group, which requires nothing of any node.
+# A field of the request would be plainer, but a worker that omitted it would acknowledge private jobs unseen.
+_FOR_JOBS: Final = varint(RAFT_GROUPS_MAX - 1) + varint(0)
 
 
 def token_at(machine: LogMachine, raft_index: int) -> Token:
     return Token(_token_head(machine.birth_id) + varint(raft_index))
+
+
+def job_token(machine: LogMachine) -> Token:
+    """Return the token with which a client fetches the jobs that the leader names, private ones included."""
+    return Token(token_at(machine, machine.applied_index) + _FOR_JOBS)
+
+
+def has_job_token(tokens: Collection[bytes]) -> bool:
+    return any(each.endswith(_FOR_JOBS) for each in tokens)
 
 
 @lru_cache(maxsize=16)

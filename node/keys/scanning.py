@@ -34,7 +34,7 @@ class Scanned(NamedTuple):
 
 
 class Scanner:
-    """Scans for the indexes of all topics. It includes the batches of open and aborted transactions."""
+    """Scans for the indexes of all topics. It includes open and aborted transactions, and private jobs."""
 
     def __init__(self, reader: Reader, encoder: Encoder) -> None:
         self._reader = reader
@@ -46,7 +46,7 @@ class Scanner:
     ) -> Scanned:
         """Scan the beginning of `offsets`. Raises as Reader.select and Encoder.batches do."""
         selected = await self._reader.select(
-            place, offsets.start, DEFAULT_BYTES, Isolation.UNCOMMITTED, on_lost=ignore_lost, end=offsets.stop
+            place, offsets.start, DEFAULT_BYTES, Isolation.STORED, on_lost=ignore_lost, end=offsets.stop
         )
         first, index = place.number << OFFSET_BITS, selected.applied_index
         async with self._large if selected.size > _SMALL_BYTES else nullcontext():

@@ -11,7 +11,7 @@ from typing import Final
 
 from prometheus_client.core import Metric
 
-from quorumlog.node.base.reserved_topics import lag_work_us, partitions_without_lag, queue_id_of, visible_lag
+from quorumlog.node.base.reserved_topics import lag_work_us, partitions_without_lag, queue_id_of
 from quorumlog.node.base.yield_budget import sliced
 from quorumlog.node.machine.capacity import tables
 from quorumlog.node.machine.group.group import Group
@@ -22,7 +22,6 @@ from quorumlog.node.service.authorization import sees_all_topics
 from quorumlog.node.service.group.queue.inspection import counts_of
 from quorumlog.node.service.services import Services
 from quorumlog.proto import entry_pb2
-from quorumlog.proto.delays import DUE_JOBS
 from quorumlog.raft.base.pace import LoopPace
 
 GROUPS_MAX: Final = 1_000
@@ -83,11 +82,10 @@ class WorkMetrics:
 
     def _lags(self, group: Group, caller: Caller) -> Iterator[tuple[Labels, float]]:
         for topic in filter(None, map(self._machine.topics.with_id, group.topics)):
-            is_hidden = queue_id_of(topic) is not None
-            if is_hidden or caller.sees(topic.name):
-                lag = sum(visible_lag(group, topic))
-                if lag or not (is_hidden or partitions_without_lag(group, topic)):
-                    yield {"group": group.name, "topic": DUE_JOBS if is_hidden else topic.name}, lag
+            if queue_id_of(topic) is None and caller.sees(topic.name):
+                lag = sum(group.lag(topic))
+                if lag or not partitions_without_lag(group, topic):
+                    yield {"group": group.name, "topic": topic.name}, lag
 
     def _about_groups(self, shown: list[Group], seen: int) -> Iterator[Metric]:
         labelled = [({"group": group.name}, group) for group in shown]

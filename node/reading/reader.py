@@ -3,7 +3,7 @@
 Every reader selects here, so these rules for offsets without a record hold for all of them:
 
 - Compacted and redacted records are skipped, and so are transaction markers. Each caller chooses an Isolation
-  for the batches of open and aborted transactions.
+  for the batches of open and aborted transactions, and for private jobs.
 - An offset before the partition's start is refused.
 - A selection ends before records that were declared lost. An offset among them is refused, unless the caller
   passes `on_lost`: that is called, and the selection skips to the end of the gap.
@@ -383,11 +383,11 @@ class Reader:
     def _visible(
         self, place: TopicPartition, located: Sequence[Located], isolation: Isolation
     ) -> tuple[list[Located], int]:
-        """Drop markers and, if required, aborted batches. Also return the end of a resulting gap, or 0."""
-        aborted = (
-            self._machine.transaction_index.aborted(place.key) if isolation is Isolation.COMMITTED else {}
-        )
+        """Drop markers, and what the isolation hides. Also return the end of a resulting gap, or 0."""
+        aborted = self._machine.transaction_index.aborted(place.key) if isolation.is_committed else {}
         visible = [each for each in located if not is_skipped(aborted, each[1])]
+        if not isolation.sees_private_jobs:
+            visible = [each for each in visible if not each[1].is_private]
         return visible, 0 if visible and visible[-1] == located[-1] else located[-1][1].next_offset
 
     def _selection(

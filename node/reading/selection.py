@@ -24,14 +24,20 @@ ROW_BYTES = 128
 
 
 class Isolation(Enum):
-    """Whether a reader sees the batches of open and aborted Kafka transactions."""
+    """Whether a reader sees the batches of open and aborted Kafka transactions, and private jobs."""
 
     COMMITTED = "read_committed"  # it stops at the last stable offset, and skips aborted batches
     UNCOMMITTED = "read_uncommitted"
+    JOBS = "jobs"  # like COMMITTED, with private jobs: for queues and backups
+    STORED = "stored"  # like UNCOMMITTED, with private jobs: for what must find every record
+
+    def __init__(self, value: str) -> None:
+        self.is_committed = value in ("read_committed", "jobs")
+        self.sees_private_jobs = value in ("jobs", "stored")
 
     def end_of(self, partition: Partition) -> int:
         """Return the offset at which such a reader has to wait."""
-        return partition.stable_offset if self is Isolation.COMMITTED else partition.next_offset
+        return partition.stable_offset if self.is_committed else partition.next_offset
 
 
 @dataclass(slots=True)

@@ -57,7 +57,7 @@ def require_topic(caller: Caller, machine: LogMachine, topic: str) -> None:
 def require_queue_topics(caller: Caller, machine: LogMachine, group: Group | None) -> None:
     """Raise Refusal unless the caller may access every topic of a queue.
 
-    Access to one is not enough, because jobs from all of them share the queue's delay and dead-letter topics.
+    Access to one is not enough, because jobs from all of them share the queue's dead-letter topic.
     """
     if group is None or group.kind != entry_pb2.GROUP_QUEUE:
         return
@@ -68,10 +68,11 @@ def require_queue_topics(caller: Caller, machine: LogMachine, group: Group | Non
 
 
 async def require_job_topics(caller: Caller, batches: Iterable[EncodedBatch], permit: Permit) -> None:
-    """Raise Refusal unless the caller may access the destination topic of each delayed job in `batches`.
+    """Raise Refusal unless the caller may access the destination topic of each hidden job that it writes.
 
-    The destination is read from the job's record header. Checking the queue's topics instead would not be
-    enough, because a queue has none until its first worker joins. Raises BatchError for an invalid batch.
+    A client of the last release writes such jobs for up to ten seconds after the level has risen from 7.
+    Checking the queue's topics instead would not be enough, because a queue has none until its first worker
+    joins. Raises BatchError for an invalid batch.
     """
     for batch in batches:
         contents = await BatchContents.of(batch.header, batch.body, permit)
@@ -88,10 +89,14 @@ def is_restricted_in(caller: Caller, topic: Topic) -> bool:
     return topic.name.startswith(PREFIX) and queue_id_of(topic) is not None and not caller.sees("*")
 
 
-def require_all_records(caller: Caller, machine: LogMachine, topic: Topic) -> None:
-    """Raise Refusal unless the caller may read any record of the topic. For readers that check no jobs."""
-    require_topic(caller, machine, topic.name)
-    if is_restricted_in(caller, topic):
+def require_readable(caller: Caller, machine: LogMachine, topic: str) -> None:
+    """Raise Refusal unless the caller may read the topic's records. A hidden job may be of any topic."""
+    require_topic(caller, machine, topic)
+    if (
+        topic.startswith(PREFIX)
+        and (found := machine.topics.named(topic))
+        and is_restricted_in(caller, found)
+    ):
         caller.require("*")
 
 

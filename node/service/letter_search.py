@@ -25,11 +25,14 @@ _READ_BYTES: Final = 64 * 1024
 _ORIGIN_HEADERS: Final = dead_letters.TOPIC_HEADER, delays.TOPIC_HEADER
 
 
-def topics_with_copies(machine: LogMachine) -> list[Topic]:
-    """Return the topics that can have dead letters or delayed jobs of any other topic."""
-    # A queue that has only had delayed jobs does not know their topics.
-    lanes = [each for each in machine.topics if queue_id_of(each) and not timed_topic_id(each)]
-    return [*lanes, *_letter_topics(machine, machine.groups.active())]
+def topics_with_hidden_jobs(machine: LogMachine) -> list[Topic]:
+    """Return the hidden topics that can have delayed jobs of any other topic."""
+    return [each for each in machine.topics if queue_id_of(each) and not timed_topic_id(each)]
+
+
+def topics_with_letters(machine: LogMachine) -> list[Topic]:
+    """Return the topics that can have dead letters of any other topic."""
+    return _letter_topics(machine, machine.groups.active())
 
 
 def is_copy_from(topic: str, record: Record) -> bool:
@@ -49,9 +52,7 @@ def _letter_topics(machine: LogMachine, queues: Iterable[Group]) -> list[Topic]:
 async def appended_ms(raft_group: RaftGroup, place: TopicPartition, offset: int) -> int:
     """Return a time before which no record from this offset on was appended."""
     if offset >= place.partition.start_offset:
-        selected = await raft_group.reader.select(
-            place, offset, 1, Isolation.UNCOMMITTED, on_lost=ignore_lost
-        )
+        selected = await raft_group.reader.select(place, offset, 1, Isolation.STORED, on_lost=ignore_lost)
         for _, row in selected.located[:1]:
             if row.base_offset <= offset and row.encoding != ENCODING_MERGED:  # that has its last time
                 return row.append_time_ms

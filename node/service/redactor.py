@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -16,6 +16,7 @@ from quorumlog.node.base.leadership import Leadership
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.node_config import Limits
 from quorumlog.node.logs.audit import audit
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import TopicPartition
@@ -25,7 +26,8 @@ from quorumlog.node.service.letter_search import (
     appended_ms,
     dead_letters_of,
     is_copy_from,
-    topics_with_copies,
+    topics_with_hidden_jobs,
+    topics_with_letters,
 )
 from quorumlog.node.service.redaction import (
     ENTRIES_IN_FLIGHT,
@@ -128,10 +130,10 @@ class Redactor:
             since_ms = min(since_ms, record.append_time_ms)
             return tombstoned is None or tombstoned.precedes(record)
 
+        # In the order in which a queue copies a job, so that none slips from a later search to an earlier.
+        await self._erase_copies(topic, key, topics_with_hidden_jobs)
         erased = await self._erase(topic, key, is_wanted, replaced.values())
-        for _ in range(_COPY_SEARCHES_MAX):  # a queue may have copied a copy while it was being searched for
-            if not await self._erase_copies(topic, key):
-                break
+        await self._erase_copies(topic, key, topics_with_letters)
         if erased:  # the letter of an oversized record has no key, but its error text can quote the record
             await self._erase_letters(topic, erased, since_ms)
         uncounted = {
@@ -139,10 +141,17 @@ class Redactor:
         }
         return sum((number, offset) not in uncounted for number in erased for offset in erased[number])
 
-    async def _erase_copies(self, topic: Topic, key: bytes) -> int:
+    async def _erase_copies(
+        self, topic: Topic, key: bytes, holders: Callable[[LogMachine], Iterable[Topic]]
+    ) -> None:
+        for _ in range(_COPY_SEARCHES_MAX):  # a queue may have copied a copy while it was being searched for
+            if not await self._erase_copies_in(holders(self._machine), topic, key):
+                break
+
+    async def _erase_copies_in(self, others: Iterable[Topic], topic: Topic, key: bytes) -> int:
         """Return the number of partitions that had copies."""
         count = 0
-        for other in topics_with_copies(self._machine):
+        for other in others:
             if other.topic_id == topic.topic_id:
                 continue
             try:

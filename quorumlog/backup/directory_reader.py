@@ -114,7 +114,7 @@ class DirectoryReader:
         while (offset := self._after_lost_gap(place, offset)) < end:
             try:
                 selected = await self._reader.select(
-                    place, offset, MAX_BYTES, Isolation.UNCOMMITTED, on_lost=ignore_lost
+                    place, offset, MAX_BYTES, Isolation.STORED, on_lost=ignore_lost
                 )
                 message = await self._encoder.message(selected, as_stored=True, merged_records=MERGED_RECORDS)
             except ObjectLost as error:

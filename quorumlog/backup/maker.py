@@ -371,6 +371,8 @@ class BackupMaker:
                 row = BatchRow.of(batch.header, raft_index, batch.base_offset, batch.append_time_ms, 0)
                 if row.count < row.span:
                     row = row._replace(flags=row.flags | ROW_WITH_OFFSETS)
+                if batch.is_private:
+                    row = row.as_private()
                 finished = len(writer.sums)
                 writer.add(number, row, batch.body)
                 if len(writer.sums) > finished:

@@ -209,7 +209,7 @@ class TopicRestorer:
         for file in backed.files:
             batch_file = await asyncio.to_thread(open_records, target, file)
             for number, stored in rows_of(batch_file, topic):
-                if is_aborted(self._aborted.get(number, {}), stored):
+                if stored.is_private or is_aborted(self._aborted.get(number, {}), stored):
                     continue
                 row, body = self._keyring.decrypt(stored, batch_file.read(stored.position, stored.body_size))
                 self._done += len(body)

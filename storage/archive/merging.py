@@ -157,7 +157,7 @@ def parts_of(
 
 def _decode_if_small(row: BatchRow, body: bytes) -> BatchColumns | None:
     """Decode a batch if it is small enough to be merged with its neighbours; otherwise return None."""
-    if row.encoding == ENCODING_COLUMNS:
+    if row.encoding == ENCODING_COLUMNS and not row.is_private:
         max_records, max_bytes = SMALL_RECORDS, SMALL_BYTES
     elif row.encoding == ENCODING_MERGED:
         max_records, max_bytes = MERGED_RECORDS // 2, MERGED_BYTES // 2

@@ -152,6 +152,9 @@ class TopicRewriter:
             yield len(body)
             if not self._request.compacts(row):
                 continue
+            if row.is_private:  # no reader of keys sees it, so it must replace no value
+                newest.add_retained(partition, row.count)
+                continue
             if (columns := decode_unless_malformed(row, body)) is None:
                 malformed_in = partition
                 newest.add_retained(partition, row.count)

@@ -27,7 +27,7 @@ from quorumlog.storage.format.rewinds import rewound
 KEYS: Final = 100_000  # approximate sample size; never exceeded by much more than twofold
 _KEY_BYTES: Final = 64  # keys of this length or more are tracked by hash
 
-_extent: Final = attrgetter("base_offset", "span", "encoding")
+_extent: Final = attrgetter("base_offset", "span", "encoding", "is_private")
 _content: Final = attrgetter("count", "body_crc", "first_timestamp_ms")
 
 
@@ -125,7 +125,7 @@ class RewriteCheck:
     def _check(self, row: BatchRow, body: bytes, found: Batch | None, redacted: Set[int], first: int) -> None:
         """Verify that `found`, a batch after a rewrite, retains the right records of the original batch."""
         is_same = found is not None and _content(found[0]) == _content(row)
-        is_compacted = self._request.compacts(row)
+        is_compacted = self._request.compacts(row) and not row.is_private
         if not is_compacted and ((is_same and not redacted) or (found is None and len(redacted) == row.span)):
             return
         if (columns := decode_unless_malformed(row, body)) is None:

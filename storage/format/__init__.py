@@ -235,6 +235,7 @@ OFFSET_INDEX_ROW = struct.Struct("<QQqqqQIIIIIIIBBH")
 ROW_WITH_OFFSETS = 1  # flag
 ROW_MARKER = 4  # flag: see aborted.py
 ROW_ENCRYPTED = 8  # flag: see keyring.py
+ROW_PRIVATE = 16  # flag: a job that only its queue reads; see node/service/group/queue/private_jobs.py
 OFFSET_INDEX_ROW_NUMBER = struct.Struct("<I")
 
 SNAPSHOT_HEADER = struct.Struct("<8sHHIQQI")

@@ -97,7 +97,7 @@ class EventStreams:
             read.consistency.require_current,
             read.is_strict,
         )
-        may_share = call.exchange.is_chunked and not (request.until_end or read.holds_jobs)
+        may_share = call.exchange.is_chunked and not request.until_end
         audience, is_small = Audience(), True
         try:
             while not (request.until_end and read.is_caught_up):

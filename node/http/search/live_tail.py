@@ -25,7 +25,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.node.requests.call import Call
 from quorumlog.node.requests.refusal_table import refused_for
-from quorumlog.node.service.authorization import require_all_records
+from quorumlog.node.service.authorization import require_readable
 from quorumlog.node.service.topic_read import Reads, TopicRead
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchError, decode_batch
@@ -87,7 +87,7 @@ class LiveTails:
     def _check(self, call: Call, topic: Topic) -> None:
         if self._stopping:
             raise shutting_down()
-        require_all_records(call.caller, self._machine, topic)  # the page looks at no job's destination
+        require_readable(call.caller, self._machine, topic.name)
 
     async def _events(self, read: TopicRead) -> AsyncIterator[bytes]:
         self._count += 1
@@ -104,7 +104,7 @@ class LiveTails:
                     continue
                 await read.quota.wait()
                 records, skipped = await self._next(read)
-                await read.release()
+                read.authorize()
                 read.check_running()
                 if records:
                     positions = list(read.offsets.values())

@@ -22,7 +22,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.node.requests.call import Caller
 from quorumlog.node.requests.throttle import ASKING
-from quorumlog.node.service.authorization import require_all_records
+from quorumlog.node.service.authorization import require_readable
 from quorumlog.node.service.services import Services
 from quorumlog.proto import service_pb2
 from quorumlog.proto.reason import Reason
@@ -129,7 +129,7 @@ class RecordViews:
         finally:
             self._scans -= 1
             quota.owe(sum(cursor.read_bytes for cursor in cursors))
-        require_all_records(viewer, self._raft_group.machine, topic)  # it may have been revoked meanwhile
+        require_readable(viewer, self._raft_group.machine, topic.name)  # it may have been revoked meanwhile
         return cursors
 
     async def _places(self, request: Request, viewer: Caller, partition: int | None) -> list[TopicPartition]:
@@ -140,7 +140,7 @@ class RecordViews:
         else:
             topic = await self._topics.find(name, HttpCall(viewer))
             places = [TopicPartition(topic, number) for number in range(len(topic.partitions))]
-        require_all_records(viewer, self._raft_group.machine, places[0].topic)
+        require_readable(viewer, self._raft_group.machine, places[0].topic.name)
         return places
 
     async def _positions(

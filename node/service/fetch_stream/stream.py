@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
 from typing import Final
 
 from quorumlog.node.base.refusal import Refusal
@@ -25,7 +24,7 @@ from quorumlog.node.service.topic_read import STALE_STREAM_S, Reads
 from quorumlog.proto.batch import ENCODING_KAFKA, ENCODING_MERGED, BatchError
 from quorumlog.proto.encode import varint
 from quorumlog.proto.protocol import TURN_RECORDS
-from quorumlog.proto.service_pb2 import FetchResponse, FetchStreamRequest, FetchStreamResponse, PartitionFetch
+from quorumlog.proto.service_pb2 import FetchStreamRequest, FetchStreamResponse, PartitionFetch
 from quorumlog.proto.tasks import spawn
 from quorumlog.storage.archive.merging import MERGED_RECORDS
 from quorumlog.storage.errors import StorageError
@@ -264,36 +263,27 @@ class FetchStream:
         return responses
 
     async def _fetch_response(self, selected: Selection) -> bytes:
-        topic, caller = selected.place.topic, self._call.caller
+        topic = selected.place.topic
         split_bytes = merged_records = 0
         if self._splits:
             selected.limit_for_split(split_bytes := max(1, selected.body_bytes))
         else:
             merged_records = MERGED_RECORDS if len(topic.partitions) == 1 else TURN_RECORDS
-        response = await self._raft_group.encoder.message(
+        return await self._raft_group.encoder.message(
             selected, columnar=self._converts_kafka, split_bytes=split_bytes, merged_records=merged_records
         )
-        if self._reads.is_restricted(caller, topic):
-            await self._reads.release(caller, topic, FetchResponse.FromString(response).batches)
-        return response
 
     async def _encode_runs(self, turn: Turn) -> EncodedRuns | None:
         """Return the turn's window, or None if its partitions must take their turns alone."""
         if not turn.runs:
             return None
-        if not self._holds_jobs([run.position for run in turn.runs]):
-            try:
-                return await self._runs.encode(turn.base, turn.runs)
-            except StorageError:  # alone, only the partition that it concerns meets it again
-                pass
+        try:
+            return await self._runs.encode(turn.base, turn.runs)
+        except StorageError:  # alone, only the partition that it concerns meets it again
+            pass
         for run in turn.runs:
             run.position.is_alone = True
         return None
-
-    def _holds_jobs(self, positions: Sequence[Position]) -> bool:
-        """Return whether any partition has delayed jobs, whose grants depend on each record."""
-        topics = {each.place.topic.topic_id: each.place.topic for each in positions}
-        return any(queue_id_of(topic) is not None for topic in topics.values())
 
     def _charge(self, runs: EncodedRuns, partitions: int) -> None:
         self._credit.charged_bytes += cost_of(runs.body_bytes, runs.batch_count, partitions)

@@ -109,7 +109,7 @@ class GroupService:
             settings = settings_of(request.settings, request.dead_letters, self._raft_group, call.caller)
             require_queue_topics(call.caller, self._machine, group)
             is_own = call.caller.identity is None or call.caller.identity.name == group.creator
-            if request.dead_letters and not group.topics and not is_own:
+            if request.dead_letters and not has_topics(group, self._machine.topics) and not is_own:
                 with hiding_names("the topics that the queue may subscribe to"):
                     call.caller.require("*")
             if not request.HasField("dead_letters"):

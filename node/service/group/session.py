@@ -18,13 +18,12 @@ from quorumlog.node.machine.result import MemberJoined, Refused
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_all, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import StreamCall, WriteRouter, handles, parse
-from quorumlog.node.service.authorization import require_queue_topics, trusted_subscription
+from quorumlog.node.service.authorization import trusted_subscription
 from quorumlog.node.service.group.manager import GroupManager, group_of
 from quorumlog.node.service.group.member_partitions import MemberPartitions
 from quorumlog.node.service.group.queue.member_jobs import MemberJobs
 from quorumlog.node.service.group.requests import group_named, require_quota, settings_of
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.delays import topic_of
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.tasks import spawn
@@ -179,9 +178,6 @@ class MemberSession:
         caller.require_group(join.group)
         for topic in (*join.topics, *join.globs):  # a grant covers a pattern if it covers its text
             caller.require(topic)
-        group = self._machine.groups.named(join.group)
-        if group is not None and self._machine.topics.named(topic_of(group.group_id)) is not None:
-            require_queue_topics(caller, self._machine, group)  # any member may get any delayed job
 
     def _group(self) -> Group:
         return group_of(self._machine.groups.find(self._group_id))

@@ -8,7 +8,7 @@ from fnmatch import fnmatchcase
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.topics import Topic, Topics
 from quorumlog.proto import entry_pb2
-from quorumlog.proto.delays import PREFIX, topic_of
+from quorumlog.proto.delays import PREFIX
 
 
 class Subscribers:
@@ -29,7 +29,7 @@ class Subscribers:
         """Record the current subscriptions of a group's members. None means that the group was deleted."""
         before, now = self._subscriptions.pop(group_id, set()), set[str]()
         if group is not None and group.members:
-            now = {topic_of(group_id)}.union(*{each.topics + each.globs for each in group.members.values()})
+            now = set[str]().union(*{each.topics + each.globs for each in group.members.values()})
             self._subscriptions[group_id] = now
         for text in before ^ now:
             index = self._by_glob if "*" in text else self._by_name
@@ -46,7 +46,7 @@ class Subscribers:
         return sorted(found)
 
     def of(self, group: Group) -> dict[int, list[int]]:
-        """Return the ids of the subscribed members by topic, including a queue's topic of delayed jobs."""
+        """Return the ids of the subscribed members by topic."""
         alike: dict[tuple[tuple[str, ...], tuple[str, ...]], list[int]] = {}  # members by subscription
         for member in group.members.values():
             alike.setdefault(member.subscription, []).append(member.member_id)
@@ -60,9 +60,6 @@ class Subscribers:
                 subscribers.setdefault(topic_id, []).extend(members)
         for members in subscribers.values() if len(alike) > 1 else ():
             members.sort()
-        later = self._topics.named(topic_of(group.group_id))
-        if later is not None and group.members:
-            subscribers[later.topic_id] = list(group.members)
         return subscribers
 
     def readable(self, group: Group, topic_id: int) -> list[int]:

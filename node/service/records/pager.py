@@ -20,7 +20,6 @@ from quorumlog.node.service.records.log_order import LogOrder
 from quorumlog.node.service.records.unpacking import Page, Unpacker
 from quorumlog.node.service.topic_read import TopicRead
 from quorumlog.proto.records_pb2 import ConsumeRecordsRequest, ConsumeRecordsResponse
-from quorumlog.proto.service_pb2 import FetchedBatch
 from quorumlog.storage.errors import StorageError
 
 RECORDS_MAX: Final = 10_000  # in a response: about 30 ms of conversion
@@ -37,7 +36,6 @@ class Draft:
 
     response: ConsumeRecordsResponse = field(default_factory=ConsumeRecordsResponse)
     reached: dict[int, int] = field(default_factory=dict)  # the new offsets, in the order of reading
-    jobs: list[FetchedBatch] = field(default_factory=list)  # its batches, if the topic holds delayed jobs
     chosen: Sequence[Selection] = ()  # what it was made of
     begun: Set[int] = frozenset()  # the partitions that it has removed from the read's `unbegun`
     before: Mapping[int, int] | None = None  # the read's offsets, if they are not those of `chosen`
@@ -81,9 +79,6 @@ class Pager:
         draft.begun = unbegun - read.unbegun
         for record in () if request.with_append_times else draft.response.records:
             record.append_time_ms = 0
-        for selected in draft.chosen if read.holds_jobs else ():
-            batches = await self._encoder.batches(selected)
-            draft.jobs += [FetchedBatch(header=row.header(), body=body) for row, body in batches]
         return draft
 
     async def _next(self, read: TopicRead, request: ConsumeRecordsRequest, order: LogOrder | None) -> Draft:
@@ -100,7 +95,7 @@ class Pager:
         else:
             draft = await self.unpack(read, request, await self._narrowed(read, chosen, count))
             is_small = _size(chosen) <= _SHARED_BYTES_MAX and draft.response.ByteSize() <= _SHARED_BYTES_MAX
-            if is_small and not read.holds_jobs:
+            if is_small:
                 self._shared_key, self._shared = key, _copy(draft)
         draft.chosen = chosen
         _advance(read, draft)
@@ -117,8 +112,6 @@ class Pager:
         together = await self._encoder.batches_together(chosen, lambda _: True) if len(chosen) > 1 else [None]
         for selected, loaded in zip(chosen, together, strict=False):
             batches = loaded or await self._encoder.batches(selected, merges=True)
-            if read.holds_jobs:
-                draft.jobs += [FetchedBatch(header=row.header(), body=body) for row, body in batches]
             end = selected.offset + 1 if request.exact else _end(read, selected)
             page.partition, page.offsets = selected.place.number, range(selected.offset, end)
             reached = max(selected.offset, await self._unpacker.fill(page, batches))
@@ -136,7 +129,7 @@ class Pager:
         message = draft.response.SerializeToString()
         if count := len(draft.response.records):
             await read.call.reserve(len(message))
-        await read.release(draft.jobs)
+        read.authorize()
         before = draft.before or {each.place.number: each.offset for each in draft.chosen}
         read.check_deletes(before)
         if count and any(map(self._reader.is_outdated, draft.chosen)):

@@ -13,7 +13,7 @@ from quorumlog.client.base.topic_partition import Offsets, TopicPartition, parse
 from quorumlog.client.consumer.group.options import start_settings
 from quorumlog.client.consumer.starts import Start, parse_start
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.delays import READY, topic_of
+from quorumlog.proto.delays import topic_of
 from quorumlog.proto.protocol import FOR_EVER_MS, HANDLER_TIMEOUT_MS, MAX_ATTEMPTS
 
 Assignor: TypeAlias = Literal["sticky", "range"]
@@ -108,13 +108,11 @@ class Group:
     kind: GroupKind = "ordered"
     queue: QueueSettings | None = None  #: None unless the group is a queue.
     stall_ms: int = 0  #: A consumer that has not polled for this long loses its partitions; 0 disables this.
-    #: A queue's due jobs that are in no partition, because they were delayed as below feature level 8.
-    unplaced_lag: int = 0
 
     @property
     def lag(self) -> int:
         """The number of unprocessed records, excluding a queue's delayed jobs."""
-        return sum(partition.lag for partition in self.partitions) + self.unplaced_lag
+        return sum(partition.lag for partition in self.partitions)
 
     @property
     def has_lag(self) -> bool:
@@ -190,7 +188,6 @@ def group_of(message: service_pb2.DescribeGroupResponse) -> Group:
         kind=kind_of(message.kind),
         queue=_queue_of(message) if message.kind == entry_pb2.GROUP_QUEUE else None,
         stall_ms=message.settings.stall_ms,
-        unplaced_lag=sum(_partition_of(each).lag for each in lanes_of(message) if each.partition == READY),
     )
 
 

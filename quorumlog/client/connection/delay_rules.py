@@ -23,7 +23,7 @@ class DelayRules:
         self._retentions: dict[str, tuple[float, int]] = {}  # by topic: when it was read, and its value
 
     async def require_timers(self, what: str, deadline: Deadline | None = None) -> None:
-        """Raise Unsupported if the feature level is too low. A leader of 0.8.0 would ignore a delay."""
+        """Raise Unsupported at level 7, where a cluster of the last release would ignore a delay."""
         if not self._has_timers:
             request = service_pb2.StatusRequest(local=True)
             level = (await self._call(request, to_leader=True, deadline=deadline)).feature_level

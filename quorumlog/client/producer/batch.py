@@ -16,7 +16,6 @@ from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
 from quorumlog.client.connection.layout import Slot, layout_of
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import Record, decode_batch, encode_columns, encode_record, encode_values
-from quorumlog.proto.delays import PREFIX
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, MIB, TRACE_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -325,9 +324,7 @@ class Batch:
             if self.span is not None and self._keys:  # plain values have no headers
                 self._carry(self.span)
             header, self.body = self._encode()
-            if self.delay_ms and self.topic.startswith(PREFIX):
-                header.last_timestamp_ms += self.delay_ms
-            elif self.delay_ms:
+            if self.delay_ms:
                 header.contents = batch_pb2.DELAYED_JOBS
             self._header = header
             self._values, self._keys, self._timestamps, self._headers = (), [], [], {}

@@ -122,7 +122,7 @@ class QueueJobs:
             held = self._held_of(job)
             if held is None or not held.claim():
                 continue  # it was revoked, redelivered or taken by a thread meanwhile
-            if is_expired(job.record, held.topic, self._cluster_time_ms()):
+            if is_expired(job.record, self._cluster_time_ms()):
                 self._give_up(job._place, job.record.offset, Failed(job.attempt, None, "", expired=True))
             else:
                 job._since_s = held.taken_s = self._taken_s = time.monotonic()
@@ -140,7 +140,7 @@ class QueueJobs:
             or held.is_suspect
             or not self._window.least <= self._window.size == self._asked
             or now_s - held.came_s > min(_STALE_S, self.timeout_s / 10)
-            or is_expired(job.record, held.topic, self._cluster_time_ms())
+            or is_expired(job.record, self._cluster_time_ms())
         ):
             return None
         if self._ready_bytes >= _READY_BYTES or not held.claim():

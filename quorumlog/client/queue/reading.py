@@ -12,7 +12,7 @@ from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.cursor import check_arrived, unreadable
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchError, ParsedBatch, readable_encodings
-from quorumlog.proto.delays import DELAY_HEADER, EXPIRES_HEADER, PREFIX, TOPIC_HEADER
+from quorumlog.proto.delays import EXPIRES_HEADER, QUEUE_HEADERS
 
 _FETCH_BYTES: Final = 64 * 1024  # a node returns whole batches, and later ones may be for other workers
 _KEPT_BYTES: Final = 24 << 20  # of memory; the response that is being read is kept whatever its size
@@ -138,25 +138,20 @@ class JobReader:
 
 
 def as_sent(record: Record[Any, Any]) -> Record[Any, Any]:
-    """Remove the header of a delayed job. One from a hidden topic also gets the name of its own."""
+    """Remove the headers that are for the job's queue."""
     if not record.headers:
         return record
-    if not record.topic.startswith(PREFIX):
-        headers = tuple([each for each in record.headers if each[0] != DELAY_HEADER])
-        return record if len(headers) == len(record.headers) else record._replace(headers=headers)
-    sent_to = next((value.decode() for name, value in record.headers if name == TOPIC_HEADER), record.topic)
-    headers = tuple(each for each in record.headers if each[0] != TOPIC_HEADER)
-    return record._replace(topic=sent_to, headers=headers)
+    headers = tuple([each for each in record.headers if each[0] not in QUEUE_HEADERS])
+    return record if len(headers) == len(record.headers) else record._replace(headers=headers)
 
 
-def is_expired(record: Record[Any, Any], stored_in: str, now_ms: int) -> bool:
+def is_expired(record: Record[Any, Any], now_ms: int) -> bool:
     """Return whether a job's expiry header is earlier than `now_ms`, the time on the cluster's clock.
 
-    The header is normally set by the sender's clock, so the skew between the record's timestamp and its
-    append time is corrected for. No correction is needed if `stored_in` is the topic of delayed jobs.
+    The header is set by the sender's clock, so the skew between the record's timestamp and its append time is
+    corrected for.
     """
-    if not stored_in.startswith(PREFIX):
-        now_ms += record.timestamp_ms - record.append_time_ms
+    now_ms += record.timestamp_ms - record.append_time_ms
     return any(
         name == EXPIRES_HEADER and value.isdigit() and int(value) < now_ms for name, value in record.headers
     )

@@ -12,7 +12,7 @@ from quorumlog.client.connection.connection import Connection
 from quorumlog.client.queue.reading import JobReader, as_sent
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.dead_letters import ATTEMPTS_HEADER, GROUP_HEADER, REASON_HEADER, not_a_queue
-from quorumlog.proto.delays import PREFIX, READY
+from quorumlog.proto.delays import PREFIX, TOPIC_HEADER, own_topic_of
 
 QueuePart: TypeAlias = Literal["ready", "delayed", "in_flight", "dead"]
 
@@ -25,7 +25,7 @@ pb = service_pb2
 class QueuedRecord:
     """An unfinished job or a dead letter, as returned by peek_group()."""
 
-    record: Record[Any, Any]  #: Its partition and offset are -1 if it was delayed as below feature level 8.
+    record: Record[Any, Any]  #: Its partition and offset are -1 while it waits as below feature level 8.
     attempts: int  #: The number of failed attempts.
     consumer: str  #: The worker that is processing the job; empty if there is none.
     wait_ms: int  #: The time until the next attempt, or until the worker's handler timeout.
@@ -61,9 +61,7 @@ class QueueView:
                 break
             place = pb.JobRange(topic=topic, partition=partition, first=queued.offset, count=1)
             for record in await self._reader.read_all(place, answer.token):
-                job = as_sent(record)
-                if job.topic != topic:  # its position in the hidden topic would name another job
-                    job = job._replace(partition=-1, offset=-1)
+                job = _as_listed(record)
                 found.append(
                     QueuedRecord(job, queued.attempts, queued.member, queued.wait_ms, queued.held_ms)
                 )
@@ -99,6 +97,14 @@ class QueueView:
         return found[-count:]
 
 
+def _as_listed(record: Record[Any, Any]) -> Record[Any, Any]:
+    """Return a job as it was sent. A hidden job has no position in its own topic yet."""
+    if not record.topic.startswith(PREFIX) or not (topic := own_topic_of(record.headers)):
+        return as_sent(record)
+    headers = tuple(each for each in record.headers if each[0] != TOPIC_HEADER)
+    return record._replace(topic=topic, partition=-1, offset=-1, headers=headers)
+
+
 def _last_open(start: int, end: int, done: list[service_pb2.JobRange], most: int) -> Iterator[range]:
     """Yield the last `most` offsets from `start` to `end` that are in none of the ascending ranges `done`."""
     for run in (*reversed(done), pb.JobRange()):
@@ -113,13 +119,12 @@ def _chosen(
 ) -> Iterator[tuple[str, int, service_pb2.QueuedRecord]]:
     """Yield the topic, partition and record of each job in the state `which`, such as "delayed"."""
     for each in partitions:
-        is_lane = each.topic.startswith(PREFIX) and each.partition != READY
         for record in each.records:
-            if which == _part_of(record, is_lane=is_lane):
+            if which == _part_of(record):
                 yield each.topic, each.partition, record
 
 
-def _part_of(record: service_pb2.QueuedRecord, *, is_lane: bool) -> QueuePart:
+def _part_of(record: service_pb2.QueuedRecord) -> QueuePart:
     if record.member:
         return "in_flight"
-    return "delayed" if is_lane or record.wait_ms else "ready"
+    return "delayed" if record.wait_ms else "ready"

@@ -28,7 +28,6 @@ from quorumlog.command.terminal.output import (
     print_structured,
     print_table,
 )
-from quorumlog.proto.delays import DUE_JOBS
 from quorumlog.proto.units import exact_duration
 
 if TYPE_CHECKING:
@@ -349,15 +348,6 @@ def _lags(group: ConsumerGroup, now_ms: int) -> Iterator[dict[str, Any]]:
             "highest": None if total is None else max(each.lag for each in partitions),
             "seconds": 0 if total == 0 else _waiting_s(partitions, now_ms),
             "has_lag": all(each.has_lag for each in partitions),
-        }
-    if due := group.unplaced_lag:
-        yield {
-            "group": group.name,
-            "topic": DUE_JOBS,
-            "lag": due,
-            "highest": due,
-            "seconds": None,
-            "has_lag": True,
         }
 
 

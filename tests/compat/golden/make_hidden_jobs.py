@@ -10,9 +10,10 @@ A job is due either within a minute, and so in every test, or in a century. Each
     mailer   short   "outlasts" is due in a minute, and the topic retains its records for a second
     mailer   gone    "orphan" is due in a minute, and the topic is deleted. Dead letters go to `dead`
     careless gone    "stray": the same, in a queue without dead letters
+    strict   mails   "terminated" was delayed, and is a dead letter
     unjoined mails   "first" is due in a minute, and no worker has ever joined the queue
 
-`mails` itself has one record, "ordinary", which `mailer` has completed.
+`mails` itself has one record, "ordinary", which `mailer` and `strict` have completed.
 """
 
 from __future__ import annotations
@@ -47,6 +48,10 @@ def make(directory: str) -> None:
             send("careless", "gone", b"done", "100ms")
             assert careless.next_job().ack()
         assert log.redrive_group("mailer") == 1
+        with log.queue("mails", group="strict", dead_letters="dead") as strict:
+            assert strict.next_job().ack()
+            send("strict", "mails", b"terminated", "100ms")
+            assert strict.next_job().term("no address")
         send("mailer", "mails", b"ready", "100ms")
         time.sleep(2)  # until it is in the lane of due jobs
         send("mailer", "mails", b"soon", "1m")
@@ -57,7 +62,7 @@ def make(directory: str) -> None:
         send("careless", "gone", b"stray", "1m")
         send("unjoined", "mails", b"first", "1m")
         log.delete_topic("gone")
-        for queue in ("mailer", "careless", "unjoined"):
+        for queue in ("mailer", "careless", "strict", "unjoined"):
             log.configure_group(queue, expires_after_ms=0)
 
 

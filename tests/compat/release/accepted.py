@@ -13,6 +13,7 @@ PYTHON_API = {
     r".*\.read_key: the default of count was 1000, is None": "`count=1000`",
     r".*\.AsyncTable: parameter consistency is new and required": INTERNAL,  # only a client makes one
     r".*Transaction\.expect_unchanged: is gone": "Replace `expect_unchanged()`",
+    r".*\.Group(: parameter unplaced_lag|\.unplaced_lag:) is gone": "`Group.unplaced_lag`",
     r".*Consumer\.high_watermark: is gone": "`high_watermark()`",
     r".*(: parameter key_guards|\.Topic\.key_guards:) is gone": "`key_guards`",
     r".*\.Topic: parameter \w+ is no longer at position 1[4-7]": INTERNAL,  # only a client makes one

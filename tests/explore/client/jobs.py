@@ -20,6 +20,8 @@ from quorumlog.backup.maker import BackupMaker
 from quorumlog.backup.restorer import restore
 from quorumlog.backup.target import open_target
 from quorumlog.client import InvalidRequest, OutcomeUnknown
+from quorumlog.node.reading.selection import TopicPartition
+from quorumlog.node.service.group.queue.records import read_batches
 from quorumlog.proto.dead_letters import Origin
 from quorumlog.proto.delays import PREFIX
 from quorumlog.raft.loop_guard import blocking_allowed
@@ -178,9 +180,21 @@ class Run:
             assert job.why_ended != "redacted", f"a dead letter has outlived the redaction of {job}"
             job.revive(job.runs + 1)
         known = {(each.position, each.value) for each in ledger.jobs}
-        for record in [each for topic in TOPICS for each in await self._records(topic)] if letters else ():
-            if ((position := (record.topic, record.partition, record.offset)), record.value) not in known:
-                ledger.jobs.append(Expected("redriven", record.value, position, has_failed=True))
+        for position, value in [each async for each in self._stored_jobs()] if letters else ():
+            if (position, value) not in known:
+                ledger.jobs.append(Expected("redriven", value, position, has_failed=True))
+
+    async def _stored_jobs(self):
+        """Yield the position and value of every job, also of the private ones that no consumer sees."""
+        raft_group = group_of(self.log)
+        for topic in map(raft_group.machine.topics.named, TOPICS):
+            for number, partition in enumerate(topic.partitions):
+                place, first = TopicPartition(topic, number), 0
+                while offsets := range(max(first, partition.start_offset), partition.stable_offset):
+                    batches, first = await read_batches(raft_group, place, offsets, 1 << 20)
+                    for batch in batches:
+                        for position, record in enumerate(batch.columns.records()):
+                            yield (topic.name, number, batch.offset(position)), record.value
 
     # Events.
 

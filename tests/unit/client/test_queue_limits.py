@@ -1,13 +1,12 @@
 """A queue's delays, timeouts and limits hold, and a queue that they stop is not taken for empty."""
 
 import asyncio
-from contextlib import AsyncExitStack
 from unittest.mock import patch
 
 import pytest
 
 import quorumlog
-from quorumlog.client import InvalidRequest, Unsupported
+from quorumlog.client import InvalidRequest
 from quorumlog.client.queue.outcomes import Failed
 from quorumlog.node.machine.group import job_acks
 from quorumlog.node.service.group import requests
@@ -16,7 +15,6 @@ from quorumlog.proto.dead_letters import REASON_HEADER
 from quorumlog.storage.errors import StorageError
 from tests.support.embedded.queues import end_session, send, with_log, work
 from tests.support.keys import NEW, files_with, write_keys
-from tests.support.older_level import older_level
 from tests.support.virtual_time import in_virtual_time
 
 
@@ -57,22 +55,6 @@ async def test_a_second_report_of_a_failure_does_not_shorten_its_delay(log):
         await job._jobs.outcomes.report(job._place, 0, Failed(1, 0, "by an older run"))
         await queue.next_job()
         assert now_s() - began_s >= 100
-
-
-@in_virtual_time
-async def test_level_7_refuses_a_delay_that_it_cannot_store(tmp_path):
-    async with AsyncExitStack() as stack:
-        stack.enter_context(older_level(7))
-        log = await stack.enter_async_context(quorumlog.open_async(tmp_path))
-        await log.create_topic("mails")
-        await send(log, 1)
-        async with log.queue("mails", group="q") as queue:
-            job = await queue.next_job()
-            with pytest.raises(Unsupported, match="49 days"):
-                await job.nack(delay="90d")
-            with pytest.raises(Unsupported, match="49 days"):  # as a client without that check would send it
-                await job._jobs.outcomes.report(job._place, 0, Failed(1, 2**32, ""))
-            assert await job.nack(delay="49d")
 
 
 @with_log

@@ -18,7 +18,6 @@ from quorumlog.proto.entry_pb2 import TopicSettings
 from quorumlog.proto.service_pb2 import ConfigureTopicRequest
 from tests.support.embedded.cleaning import group_of
 from tests.support.embedded.queues import with_log, work
-from tests.support.older_level import older_level
 from tests.support.virtual_time import in_virtual_time
 from tests.support.waiting import until
 
@@ -185,27 +184,6 @@ async def test_it_stays_delayed_in_a_shared_batch_that_is_divided(log):
     assert await work(log) == [b"now"]
 
 
-@pytest.mark.parametrize("has_joined", [False, True])
-@in_virtual_time
-async def test_a_job_from_level_7_runs_once_and_on_time_after_the_upgrade(tmp_path, has_joined):
-    now_s = asyncio.get_running_loop().time
-    with older_level(7):
-        async with quorumlog.open_async(tmp_path) as log:
-            await log.create_topic("mails")
-            if has_joined:
-                await work(log)
-            due_s = now_s() + 20
-            await log.queue("mails", group="q").send(b"old", delay="20s")
-    async with quorumlog.open_async(tmp_path) as log, log.queue("mails", group="q", idle_ms=40_000) as queue:
-        await queue.send(b"new", delay="30s")
-        assert group_of(log).machine.feature_level > 7
-        ran_s = {job.value: now_s() async for job in queue if await job.ack()}
-        assert list(ran_s) == [b"old", b"new"]
-        assert due_s <= ran_s[b"old"] <= due_s + 2.5
-        await log.seek_group("q", "earliest")
-        assert [job.value async for job in queue if await job.ack()] == [b"new"]
-
-
 @with_log
 async def test_a_transaction_sends_it_to_every_queue(log):
     async with log.transaction() as transaction:
@@ -295,8 +273,6 @@ async def test_the_dead_letters_of_a_processor_are_not_reported_as_none(log):
         await log.peek_group("p", "dead")
     with pytest.raises(InvalidRequest, match=advice):
         await log.redrive_group("p")
-    with pytest.raises(InvalidRequest, match=advice):
-        await log._redrive_by_copies("p")
 
 
 @with_log

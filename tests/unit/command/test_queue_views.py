@@ -15,26 +15,19 @@ from quorumlog.node.service.group.queue import circuit_breaker, queue_partition
 from quorumlog.proto import service_pb2
 from quorumlog.proto.delays import PARTITIONS, PREFIX
 from tests.support.command.running import run
+from tests.support.hidden_jobs import create_hidden_topic, send_hidden
 from tests.support.node.fixtures import start_node
 from tests.support.node.http import ask, scrape
-from tests.support.older_level import older_level
 from tests.support.waiting import until
 
 __all__ = ["start_node"]
 
 pytestmark = pytest.mark.long
-at_both_levels = pytest.mark.parametrize("level", [7, 8])
 
 
 @pytest.fixture
-def level():
-    return 8
-
-
-@pytest.fixture
-async def node(start_node, level):
-    with older_level(level):
-        yield await start_node(http__listen="127.0.0.1:0")
+async def node(start_node):
+    return await start_node(http__listen="127.0.0.1:0")
 
 
 @pytest.fixture
@@ -165,13 +158,18 @@ def group_named(node):
     return node.node._parts.services.queues._machine.groups.named("q")
 
 
-@at_both_levels
+async def send_through_hidden_topic(node, client, delay_ms):
+    hidden = await create_hidden_topic(client, node.raft_group, "q")
+    await send_hidden(client, hidden, "mails", b"hidden", delay_ms=delay_ms)
+    return hidden
+
+
 async def test_delayed_counts_the_same_jobs_everywhere(node, client, cli):
     async with client.queue("mails", group="q") as queue:
         await queue.send(b"fails")
         await (await queue.next_job()).nack(delay="1h")
-        for _ in range(2):
-            await queue.send(b"later", delay="1h")
+        await queue.send(b"later", delay="1h")
+        await send_through_hidden_topic(node, client, 3_600_000)
         await delayed_is(client, 3)
     assert "delayed: 3," in await cli("group describe q")
     assert len(await client.peek_group("q", "delayed")) == 3
@@ -179,12 +177,11 @@ async def test_delayed_counts_the_same_jobs_everywhere(node, client, cli):
     assert (await scrape(node)).value("quorumlog_queue_records", group="q", state="delayed") == 3
 
 
-@pytest.mark.parametrize(("level", "before", "place"), [(7, "1", ["-", "-"]), (8, "unknown", ["0", "0"])])
-async def test_a_queue_without_a_worker_states_only_what_is_known(client, cli, before, place):
+async def test_a_queue_without_a_worker_states_only_what_is_known(client, cli):
     queue = client.queue("mails", group="q")
     await queue.send(b"later", delay="1h")
     await queue.send(b"now")
-    assert f"open: unknown, delayed: {before}," in await cli("group describe q")
+    assert "open: unknown, delayed: unknown," in await cli("group describe q")
     assert (await cli("group ls")).split()[-1] == "-"
     assert "lag of q is unknown" in await cli("group lag q")
     assert "no worker has joined" in await cli("group peek q", None)
@@ -193,7 +190,7 @@ async def test_a_queue_without_a_worker_states_only_what_is_known(client, cli, b
     assert "open: 1, delayed: 1," in await cli("group describe q")
     delayed = (await cli("group peek q --which delayed")).splitlines()[1]
     assert json.loads(await cli("group peek q --which delayed -o json"))[0]["record"]["value"] in delayed
-    assert delayed.split()[:3] == ["mails", *place]
+    assert delayed.split()[:3] == ["mails", "0", "0"]
 
 
 async def test_delayed_is_unknown_behind_a_backlog_that_the_leader_cannot_pass(client, monkeypatch):
@@ -224,9 +221,10 @@ def test_no_text_breaks_the_rows_of_a_table(capsys):
     assert len(titles) == len(row)
 
 
-@at_both_levels
 async def test_no_view_names_a_hidden_topic(node, client, cli, tmp_path):
     async with client.queue("mails", group="q", dead_letters="dead") as queue:
+        for delay_ms in (3_600_000, 100):
+            await send_through_hidden_topic(node, client, delay_ms)
         for delay in ("1h", "100ms", "100ms", "100ms"):
             await queue.send(b"job", delay=delay)
         await (await queue.next_job()).term("fails")
@@ -248,23 +246,19 @@ async def test_no_view_names_a_hidden_topic(node, client, cli, tmp_path):
     assert [view for view, text in shown.items() if PREFIX in text] == []
 
 
-@pytest.mark.parametrize("level", [7])
 async def test_no_error_names_a_hidden_topic(node, client):
-    queue = client.queue("mails", group="q")
-    await queue.send(b"later", delay="1h")
+    hidden = await send_through_hidden_topic(node, client, 3_600_000)
     with pytest.raises(UnknownPartition, match="delayed jobs") as raised:
-        await client.append(f"{PREFIX}{group_named(node).group_id}", b"job", partition=PARTITIONS)
+        await client.append(hidden, b"job", partition=PARTITIONS)
     assert PREFIX not in str(raised.value)
 
 
-@pytest.mark.parametrize("level", [7])
 async def test_a_seek_never_rewinds_the_hidden_topic_but_skips_its_jobs(node, client, cli):
     async with client.queue("mails", group="q") as queue:
-        await queue.send(b"done", delay="100ms")
+        await send_through_hidden_topic(node, client, 100)
         await (await queue.next_job()).ack()
-        await queue.send(b"later", delay="1h")
-    await cli("group seek q --to start --execute")
-    hidden = f"{PREFIX}{group_named(node).group_id}"  # a client of 0.8.0 names it in every seek
+        hidden = await send_through_hidden_topic(node, client, 3_600_000)
+    assert (await cli("group peek q --which delayed")).splitlines()[1].split()[:3] == ["mails", "-", "-"]
     offsets = [service_pb2.GroupOffset(topic=hidden, partition=lane) for lane in range(PARTITIONS)]
     await client._connection.write(service_pb2.SeekGroupRequest(group="q", offsets=offsets))
     assert "open: 0, delayed: 1," in await cli("group describe q")

@@ -12,7 +12,7 @@ from quorumlog.node.service import redaction, redactor
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.service_pb2 import ConfigureTopicRequest, RedactRequest
 from tests.support.embedded.cleaning import group_of, is_on_disk, purge
-from tests.support.older_level import older_level
+from tests.support.hidden_jobs import create_hidden_topic, send_hidden
 from tests.support.virtual_time import in_virtual_time
 from tests.support.waiting import until
 
@@ -212,23 +212,22 @@ async def test_a_delayed_job_is_cancelled(tmp_path):
 
 @pytest.mark.parametrize("waited_s", [0, 20, 200])
 @in_virtual_time
-async def test_the_copies_in_the_lanes_of_level_7_are_erased(tmp_path, waited_s):
-    with older_level(7):
-        async with open_log(tmp_path) as log:
-            for name in ("mails", "other", "dead"):
-                await log.create_topic(name)
-            sender = log.queue("mails", group="mails", dead_letters="dead")
-            await sender.send(SECRET, key=b"ada", delay="30s")
-            await sender.send(b"other key", key=b"alan", delay="30s")
-            await log.queue("other", group="other").send(b"other topic", key=b"ada", delay="30s")
-            await terminate(log, "mails", "dead")
-            await asyncio.sleep(waited_s)
-            await terminate(log, "mails", "dead")
-            assert await log.redact_key("mails", b"ada") == 0
-            assert await is_erased(tmp_path)
-            for name in ("mails", "other"):
-                await terminate(log, name, "dead")
-            assert await values(log, "dead") == [b"other key", b"other topic"]
+async def test_hidden_jobs_and_their_copies_are_erased(tmp_path, waited_s):
+    async with open_log(tmp_path) as log:
+        for name in ("mails", "other", "dead"):
+            await log.create_topic(name)
+        jobs = ("mails", SECRET, b"ada"), ("mails", b"other key", b"alan"), ("other", b"other topic", b"ada")
+        for topic, value, key in jobs:
+            hidden = await create_hidden_topic(log, group_of(log), topic)
+            await send_hidden(log, hidden, topic, value, key=key, delay_ms=30_000)
+        await terminate(log, "mails", "dead")
+        await asyncio.sleep(waited_s)
+        await terminate(log, "mails", "dead")
+        assert await log.redact_key("mails", b"ada") == (waited_s > 30)  # it has moved to its topic
+        assert await is_erased(tmp_path)
+        for name in ("mails", "other"):
+            await terminate(log, name, "dead")
+        assert await values(log, "dead") == [b"other key", b"other topic"]
 
 
 @in_virtual_time

@@ -5,16 +5,12 @@ import asyncio
 import pytest
 
 from quorumlog.client import AsyncClient, PermissionDenied
-from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.proto import service_pb2
-from quorumlog.proto.delays import TOPIC_HEADER
 from tests.support.certificates import TestAuthority
+from tests.support.hidden_jobs import create_hidden_topic, send_hidden
 from tests.support.node.access import tls_settings
-from tests.support.older_level import older_level
 
 pytestmark = pytest.mark.slow
-# At that level, the delayed jobs of all topics of a queue share one hidden topic.
-in_hidden_topic = pytest.mark.parametrize("level", [7])
 ROLES = ["admin", "produce", "consume"]
 
 
@@ -24,14 +20,12 @@ def authority(tmp_path_factory):
 
 
 @pytest.fixture
-def level():
-    return NEWEST_LEVEL
+async def node(start_node, authority):
+    return await start_node(tls=authority.client("ops"), **tls_settings(authority, "n1"))
 
 
 @pytest.fixture
-async def clients(start_node, authority, level):
-    with older_level(level):
-        node = await start_node(tls=authority.client("ops"), **tls_settings(authority, "n1"))
+async def clients(node, authority):
     ops, owner, tenant = (
         AsyncClient(node.address, tls=authority.client(name)) for name in ("ops", "owner", "tenant")
     )
@@ -79,37 +73,20 @@ async def test_a_tenant_in_the_same_queue_cannot_reach_the_jobs_of_another_topic
     assert await owner.redrive_group("payer") == 1
 
 
-@in_hidden_topic
-async def test_a_tenant_gets_no_part_in_the_queue_of_another_topic(clients):
+async def test_a_hidden_job_needs_the_grant_for_its_topic(node, clients):
     owner, tenant = clients
-    await work_once(owner)
-    attempts = [
-        tenant.peek_group("payer", "delayed"),
-        tenant.queue("own", group="payer").send(b"foreign", delay="1s"),
-        tenant.queue("own", group="payer").next_job(),
-        tenant.configure_group("payer", dead_letters="own"),
-        tenant.delete_group("payer"),
-    ]
-    for attempt in attempts:
-        with pytest.raises(PermissionDenied, match="all topics of the queue"):
-            await attempt
+    hidden = await create_hidden_topic(owner, node.raft_group, "payer")
+    with pytest.raises(PermissionDenied, match="the topic of a delayed job"):
+        await send_hidden(tenant, hidden, "pay", b"forged", delay_ms=100)
+    sent = await send_hidden(owner, hidden, "pay", b"private", delay_ms=100)
+    with pytest.raises(PermissionDenied):
+        await tenant._connection.call(service_pb2.FetchRequest(topic=hidden, partition=sent.partition))
+    async with owner.queue("pay", group="payer") as queue:
+        assert (await queue.next_job()).value == b"private"
+    await send_hidden(owner, hidden, "pay", b"private", delay_ms=3_600_000)
+    assert await tenant.peek_group("payer", "delayed") == []
 
 
-@in_hidden_topic
-async def test_delayed_jobs_are_protected_before_the_first_worker_joins(clients):
-    owner, tenant = clients
-    sent = await owner.queue("pay", group="payer").send(b"private", delay="1h")
-    fetch = service_pb2.FetchRequest(topic=sent.topic, partition=sent.partition, as_stored=True)
-    assert (await owner._connection.call(fetch)).batches
-    for attempt in (
-        tenant._connection.call(fetch),
-        tenant.queue("own", group="payer").send(b"forged", headers={TOPIC_HEADER: b"pay"}, delay="1s"),
-    ):
-        with pytest.raises(PermissionDenied, match="the topic of a delayed job"):
-            await attempt
-
-
-@in_hidden_topic
 async def test_a_tenant_cannot_prepare_a_queue_to_collect_dead_letters(clients):
     owner, tenant = clients
     await tenant.queue("own", group="payer", dead_letters="own").send(b"bait", delay="1h")

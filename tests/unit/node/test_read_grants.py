@@ -12,11 +12,11 @@ from quorumlog.client import AsyncClient, PermissionDenied
 from quorumlog.proto import identity, records_pb2, service_pb2
 from quorumlog.proto.methods import Method, Scope
 from quorumlog.proto.service_pb2_grpc import LogStub
+from tests.support.hidden_jobs import create_hidden_topic, send_hidden
 from tests.support.local_node import TIMEOUT_S
 from tests.support.node.access import METHODS, authority, tls_settings  # noqa: F401 - a fixture
 from tests.support.node.fetch_stream import PartitionFailed, PartitionStream
 from tests.support.node.http_api import ENABLED, EVENTS, Raw
-from tests.support.older_level import older_level
 from tests.support.web import context_of
 
 pytestmark = pytest.mark.slow
@@ -42,19 +42,18 @@ GRANTS = {
 
 @pytest.fixture
 async def shop(start_node, authority):  # noqa: F811
-    """A node with a record in `pay`, and a delayed job for it in a queue that no worker has joined."""
+    """A node with a record in `pay`, and a hidden job for it in a queue that no worker has joined."""
     tls = authority.client("ops")
-    with older_level(7):  # there the job itself is in the hidden topic
-        node = await start_node(tls=tls, **tls_settings(authority, "n1"), **ENABLED)
+    node = await start_node(tls=tls, **tls_settings(authority, "n1"), **ENABLED)
     async with AsyncClient(node.address, tls=tls) as ops:
         await ops.grant("ops", ["admin", "produce", "consume"])
         for name, grant in GRANTS.items():
             await ops.grant(name, ["consume"], **grant)
         await ops.create_topic("pay")
-        queue = ops.queue("pay", group="payer")
-        record = await queue.send(b"record")
-        job = await queue.send(b"job", delay="1h")
-        yield SimpleNamespace(node=node, authority=authority, queue=queue, record=record, job=job)
+        record = await ops.append("pay", b"record")
+        hidden = await create_hidden_topic(ops, node.raft_group, "payer")
+        job = await send_hidden(ops, hidden, "pay", b"job", delay_ms=3_600_000)
+        yield SimpleNamespace(node=node, authority=authority, record=record, job=job)
 
 
 def call(shop, who, method, written, offset=0):
@@ -93,9 +92,7 @@ async def test_every_method_serves_the_same_callers(shop):
         of_topic = {who for who in GRANTS if await is_served(shop, who, method, shop.record)}
         assert of_topic == {"owner", "everything", "all-topics"}, method
         of_jobs = {who for who in GRANTS if await is_served(shop, who, method, shop.job)}
-        # The queue has no topics yet, so only a job itself names the topic that it needs a grant for.
-        sees_offsets = {"all-groups"} if method in RETURN_NO_RECORDS else set()
-        assert of_jobs == {"owner", "everything"} | sees_offsets, method
+        assert of_jobs == {"everything"}, method  # a hidden job may be of any topic
 
 
 async def test_reads_by_offset_serve_the_same_callers(shop):
@@ -111,21 +108,7 @@ async def test_reads_by_offset_serve_the_same_callers(shop):
         return served
 
     assert await readers(shop.record) == {*product(("owner", "everything", "all-topics"), (True, False))}
-    assert await readers(shop.job) == {*product(("owner", "everything"), (True, False))}
-
-
-async def test_a_waiting_stream_checks_each_new_job(shop):
-    end = shop.job.offset + 1
-    streams = {each: call(shop, "all-groups", each, shop.job, end) for each in READS if each.is_stream}
-    await streams[Method.RECORDS_CONSUME_STREAM].read()  # its first response has no records
-    await streams[Method.FETCH_STREAM].call.initial_metadata()
-    assert (await shop.queue.send(b"later", delay="1h")).partition == shop.job.partition
-    with pytest.raises(PartitionFailed, match="PERMISSION_DENIED"):
-        await streams.pop(Method.FETCH_STREAM).read()
-    for stream in streams.values():
-        with pytest.raises(grpc.aio.AioRpcError) as raised:
-            await stream.read()
-        assert raised.value.code() is grpc.StatusCode.PERMISSION_DENIED
+    assert await readers(shop.job) == {*product(("everything",), (True, False))}
 
 
 async def test_no_http_route_serves_delayed_jobs_without_their_grants(shop):

@@ -11,9 +11,11 @@
     gaps.py             Gaps: finds offsets that have no record
     scheduler.py        JobScheduler: gives timers to jobs that must wait, and reopens them
     timer_lanes.py      TimerLanes: reads and writes those timers
-    lanes.py            the delayed jobs of feature level 7, which wait in a hidden topic themselves
+    private_jobs.py     appends a job that no reader but its queue sees
+    hidden_jobs.py      HiddenJobs: moves the delayed jobs of feature level 7 to their own topics
+    delay_service.py    DelayService: creates the queue of a delayed job
     control.py          JobControl: cancels jobs, and redrives dead letters
-    records.py          reads records for the others
+    records.py          reads and encodes records for the others
     inspection.py       QueueInspection: describes a queue for operators
 
 As in AMQP, to *settle* a job is to record its outcome: done or failed. A *lane* is a partition in which

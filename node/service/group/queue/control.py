@@ -22,16 +22,15 @@ from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.node.requests.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.authorization import require_changeable
 from quorumlog.node.service.group.queue.ack_batcher import AckTarget
-from quorumlog.node.service.group.queue.dead_letters import append_of
 from quorumlog.node.service.group.queue.manager import QueueManager
+from quorumlog.node.service.group.queue.private_jobs import job_append
 from quorumlog.node.service.group.queue.records import ReadBatch, read_batches
 from quorumlog.node.service.group.queue.timer_lanes import TIMERS_MAX, Timer, TimerBatch, TimerLanes, part_of
 from quorumlog.node.service.group.requests import group_named
 from quorumlog.proto import dead_letters, entry_pb2, service_pb2
 from quorumlog.proto.batch import Record
-from quorumlog.proto.batch_pb2 import DELAYED_JOBS
 from quorumlog.proto.dead_letters import Origin
-from quorumlog.proto.delays import Delay
+from quorumlog.proto.delays import PREFIX, TOPIC_HEADER, Delay, own_topic_of
 from quorumlog.proto.features import Feature
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
@@ -66,8 +65,7 @@ class JobControl:
         call.caller.require_group(request.group)
         return await self._router.submit(Method.REDRIVE, raw, call, partial(self._redrive, request, call))
 
-    def _group(self, name: str, what: str) -> Group:
-        require(self._machine, Feature.JOB_TIMERS, what)
+    def _group(self, name: str) -> Group:
         group = self._machine.groups.named(name)
         if group is None:
             problem = (
@@ -85,7 +83,7 @@ class JobControl:
 
     async def _cancel(self, request: service_pb2.CancelJobRequest, call: Call, left_s: float) -> bytes:
         await Leadership(self._raft_group.consensus).confirm(left_s / 2)
-        group, reader = self._group(request.group, "cancelling a job"), self._raft_group.reader
+        group, reader = self._group(request.group), self._raft_group.reader
         if group.kind != entry_pb2.GROUP_QUEUE:
             raise Refusal(Reason.BAD_REQUEST, f"group {group.name} is not a queue")
         place, offset = reader.place(request.topic, request.partition, request.topic_id), request.offset
@@ -128,14 +126,13 @@ class JobControl:
         If a cancellation keeps failing, the job is only counted until it is due. It is never delivered.
         """
         await self._manager.dead_letters.flush()
-        await self._manager.lanes.flush()
-        if self._machine.has(Feature.JOB_TIMERS):
-            for group, number in product(self._machine.groups.queues_of(topic.topic_id), redacted):
-                lanes = TimerLanes(self._raft_group, group, topic)
-                for _ in range(_ATTEMPTS):  # a job may get a timer meanwhile, or its timer may move
-                    with suppress(Refusal):
-                        await self._cancel_unless_ready(lanes, number, redacted[number])
-                        break
+        await self._manager.hidden_jobs.flush()
+        for group, number in product(self._machine.groups.queues_of(topic.topic_id), redacted):
+            lanes = TimerLanes(self._raft_group, group, topic)
+            for _ in range(_ATTEMPTS):  # a job may get a timer meanwhile, or its timer may move
+                with suppress(Refusal):
+                    await self._cancel_unless_ready(lanes, number, redacted[number])
+                    break
 
     async def _cancel_unless_ready(self, lanes: TimerLanes, number: int, offsets: set[int]) -> None:
         """Cancel those of a partition's jobs that run or wait. The dispatcher skips the others anyway."""
@@ -157,7 +154,7 @@ class JobControl:
 
     async def _redrive(self, request: service_pb2.RedriveRequest, call: Call, left_s: float) -> bytes:
         await Leadership(self._raft_group.consensus).confirm(left_s / 2)
-        group, response = self._group(request.group, "this redrive"), pb.RedriveResponse(rest=request.rest)
+        group, response = self._group(request.group), pb.RedriveResponse(rest=request.rest)
         if group.kind != entry_pb2.GROUP_QUEUE:
             raise Refusal(Reason.BAD_REQUEST, dead_letters.not_a_queue(group.name))
         if (letters := self._machine.topics.with_id(group.settings.dead_letters)) is not None:
@@ -218,6 +215,7 @@ class JobControl:
                     continue
                 unwanted.remove(offset)
                 if _is_selected(request, record, origin, (place.topic.name, place.number, offset)):
+                    origin = _in_own_topic(origin, record)
                     topic = self._target(origin, call)
                     if timer := await self._timer(group, topic, origin, batch):
                         chosen.setdefault(topic.topic_id, []).append((offset, timer))
@@ -275,11 +273,14 @@ class JobControl:
         letter: Record,
         done: entry_pb2.Operation,
     ) -> None:
-        """Append a dead letter to its job's topic as a new job, for this queue alone."""
-        headers = [each for each in letter.headers if not each[0].startswith(dead_letters.PREFIX)]
-        job = replace(letter, headers=(*headers, Delay(0, topic.name, group.name).header))
-        append, body = append_of(topic, max(0, origin.partition), job, DELAYED_JOBS)
-        operations = [entry_pb2.Operation(append=append), done]
+        """Append a dead letter to its job's topic as a private job."""
+        require(self._machine, Feature.PRIVATE_JOBS, "the redrive of a job that its topic does not retain")
+        added = dead_letters.PREFIX, TOPIC_HEADER
+        headers = tuple(each for each in letter.headers if not each[0].startswith(added))
+        append, body = job_append(
+            group.name, topic, max(0, origin.partition), replace(letter, headers=headers)
+        )
+        operations = [append, done]
         if topic.topic_id in group.topics:
             move = entry_pb2.MoveJobs(group_id=group.group_id, topic_id=topic.topic_id, redriven=1)
             operations.append(entry_pb2.Operation(move_jobs=move))
@@ -298,6 +299,13 @@ def _cancellation(
         move.lane, move.read_from = batch.lane, batch.offset
         moved.cancelled_timers.append(offset)
     return move
+
+
+def _in_own_topic(origin: Origin, letter: Record) -> Origin:
+    """Release 0.8.0 named the hidden topic in the letter of a hidden job, which had no other position."""
+    if origin.topic.startswith(PREFIX) and (topic := own_topic_of(letter.headers)):
+        return Origin(origin.group, topic, -1, -1)
+    return origin
 
 
 def _is_selected(

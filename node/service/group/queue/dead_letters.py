@@ -7,31 +7,26 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
-from typing import Final
 
 from quorumlog.node.base.reserved_topics import queue_id_of
 from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.machine.group.group import Group
-from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.node.service.group.queue.ack_batcher import AckTarget
-from quorumlog.node.service.group.queue.records import read_batches
+from quorumlog.node.service.group.queue.records import append_of, read_batches
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import (
     BatchError,
     BatchTooLarge,
     Header,
     Record,
-    encode_batch,
 )
 from quorumlog.proto.batch_pb2 import DEAD_LETTERS
 from quorumlog.proto.dead_letters import UNREAD_HEADER, Origin, dead_letter_headers
-from quorumlog.proto.delays import DELAY_HEADER, TOPIC_HEADER
+from quorumlog.proto.delays import QUEUE_HEADERS, TOPIC_HEADER, own_topic_of
 from quorumlog.storage.errors import Corrupt, NotAuthentic
-
-_UNLIMITED: Final = 1 << 31  # the record was already accepted, so producer limits do not apply
 
 
 class DeadLetters:
@@ -72,14 +67,14 @@ class DeadLetters:
             record, problem = await self._read(place, offset)
         origin = Origin(group.name, source.name, place.number, offset)
         if queue_id_of(source) is not None:  # the job never had a position in its own topic
-            origin = Origin(group.name, dict(record.headers).get(TOPIC_HEADER, b"").decode(), -1, -1)
+            origin = Origin(group.name, own_topic_of(record.headers), -1, -1)
         about = dead_letter_headers(**origin._asdict(), attempts=attempts, reason=reason)
-        own = [each for each in record.headers if each[0] not in (DELAY_HEADER, TOPIC_HEADER)]
+        own = [each for each in record.headers if each[0] not in (*QUEUE_HEADERS, TOPIC_HEADER)]
         try:
             letter = self._unread(about, problem) if problem else replace(record, headers=(*own, *about))
-            append, body = append_of(target, place.number, letter)
+            append, body = append_of(target, place.number, letter, DEAD_LETTERS)
         except BatchTooLarge as error:  # a Kafka producer's limit is on the compressed size
-            append, body = append_of(target, place.number, self._unread(about, str(error)))
+            append, body = append_of(target, place.number, self._unread(about, str(error)), DEAD_LETTERS)
         settle = where.settle_runs([(offset, offset + 1)])
         settle.require_open, settle.given_up = True, why
         settle.reason = (
@@ -113,13 +108,3 @@ class DeadLetters:
 
     def _unread(self, headers: tuple[Header, ...], problem: str) -> Record:
         return Record(None, None, (*headers, (UNREAD_HEADER, problem.encode())), self._machine.time_ms)
-
-
-def append_of(
-    topic: Topic, near: int, record: Record, contents: int = DEAD_LETTERS
-) -> tuple[entry_pb2.Append, bytes]:
-    """Build the append of a record to partition `near`, modulo the topic's partition count."""
-    header, body = encode_batch([record], max_record_bytes=_UNLIMITED)
-    header.contents = contents
-    partition = near % len(topic.partitions)
-    return entry_pb2.Append(topic_id=topic.topic_id, partition=partition, batch=header), body

@@ -20,6 +20,7 @@ from contextlib import closing
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
+from quorumlog.node.base.reserved_topics import hidden_jobs_of, queue_id_of
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.job_moves import JobChange
 from quorumlog.node.machine.group.ownership import Ownership
@@ -31,7 +32,6 @@ from quorumlog.node.service.group.queue.circuit_breaker import REASON, CircuitBr
 from quorumlog.node.service.group.queue.queue_partition import InFlight, QueuePartition, Range
 from quorumlog.node.service.group.subscribers import Subscribers
 from quorumlog.proto import entry_pb2
-from quorumlog.proto.delays import PREFIX, READY, topic_of
 from quorumlog.proto.protocol import FOR_EVER_MS, HANDLER_TIMEOUT_MS
 
 HELLO_S: Final = 3.0
@@ -221,7 +221,9 @@ class Dispatcher:
         for topic_id, members in subscribers.items():
             for member_id in members:
                 read.setdefault(member_id, []).append(topic_id)
-        self._read = {member_id: frozenset(topic_ids) for member_id, topic_ids in read.items()}
+        # No worker gets a hidden job, but it may finish one that it has from a leader of the last release.
+        hidden = [topic.topic_id] if (topic := hidden_jobs_of(self.group, self._topics)) else []
+        self._read = {member_id: frozenset(topic_ids + hidden) for member_id, topic_ids in read.items()}
         lost = []
         for place, partition in self._active.items():
             for offset, held in list(partition.in_flight.items()):
@@ -229,14 +231,13 @@ class Dispatcher:
                 if held.member_id in self.group.members and not is_read:
                     partition.give_back(held.member_id, [offset])
                     lost += _jobs(place, partition, [(offset, held)])
-        lanes = self._topics.named(topic_of(self.group.group_id))
         read_ahead = [
             each.topic_id
             for each in map(self._topics.with_id, self.group.topics)
             if each and each.delayed_ends
         ]
         before = self.topic_ids
-        self.topic_ids = frozenset([*subscribers, *read_ahead, *([lanes.topic_id] if lanes else [])])
+        self.topic_ids = frozenset([*subscribers, *read_ahead, *hidden])
         for topic in filter(None, map(self._topics.with_id, sorted(self.topic_ids - before))):
             offsets = self.group.topics[topic.topic_id].offsets if topic.topic_id in self.group.topics else ()
             for number, (stored, each) in enumerate(zip(offsets, topic.partitions, strict=False)):
@@ -407,9 +408,9 @@ class Dispatcher:
         return ownership.granted_at[number]
 
     def is_source(self, place: PartitionKey) -> bool:
-        """Return whether workers get jobs from this partition; False if it holds jobs that are not due."""
+        """Return whether workers get jobs from this partition; False if it holds hidden jobs."""
         topic = self._topics.with_id(place[0])
-        return topic is not None and (place[1] == READY or not topic.name.startswith(PREFIX))
+        return topic is not None and queue_id_of(topic) is None
 
     def has_open_records(self, place: PartitionKey) -> bool:
         """Return whether a partition has jobs that are not completed yet."""
@@ -465,6 +466,7 @@ class Dispatcher:
                     self.to_schedule.append(place)
                 is_active = bool(partition.in_flight) or partition.next_s < float("inf") or is_unchecked
             else:
+                partition.ready(0, now_s)  # retries become due
                 is_active = self.has_open_records(place)
             if not is_active:
                 del self._active[place]

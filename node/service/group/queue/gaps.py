@@ -18,7 +18,6 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import Isolation, Selection, TopicPartition
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import check_batch
-from quorumlog.proto.delays import PREFIX
 
 logger = logging.getLogger(__name__)
 
@@ -50,7 +49,6 @@ class Gaps:
             or not self._reader.look_up_now(
                 lambda: not self._machine.offset_indexes.is_archived(*place.key, first)
             )
-            or place.topic.name.startswith(PREFIX)  # a batch of delayed jobs is copied with its gaps
         )
 
     async def find(self, queue: str, place: TopicPartition, first: int, end: int) -> Settled:
@@ -61,7 +59,7 @@ class Gaps:
         gaps, offset = Settled(), first
         on_lost = partial(report_lost_jobs, queue)
         while offset < end:
-            selected = await self._reader.select(place, offset, 1, Isolation.COMMITTED, on_lost=on_lost)
+            selected = await self._reader.select(place, offset, 1, Isolation.JOBS, on_lost=on_lost)
             row = selected.located[0][1] if selected.located else None
             if row is None or row.base_offset > offset:
                 present = following = selected.gap_end if row is None else row.base_offset

@@ -10,15 +10,14 @@ from itertools import islice
 from typing import Final
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.reserved_topics import has_topics, queue_id_of, unsubscribed_jobs
-from quorumlog.node.base.session_tokens import token_at
+from quorumlog.node.base.reserved_topics import has_topics, hidden_jobs_of, queue_id_of
+from quorumlog.node.base.session_tokens import job_token
 from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.timers import Waiting
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import Call, Caller, WriteRouter, handles, parse
-from quorumlog.node.service.authorization import sees_topic
 from quorumlog.node.service.group.assignors import PartitionKey
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher
 from quorumlog.node.service.group.queue.manager import QueueManager
@@ -27,7 +26,6 @@ from quorumlog.node.service.group.queue.timer_lanes import Timer, TimerLanes
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.dead_letters import progress_group_of
 from quorumlog.proto.delays import PARTITIONS, READY
-from quorumlog.proto.features import Feature
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
@@ -81,16 +79,20 @@ class QueueInspection:
         if found is None:
             return None
         dispatcher, now_s = found
-        ready, delayed = unsubscribed_jobs(group, self._machine.topics)
-        in_flight, awaits_worker = 0, not has_topics(group, self._machine.topics)
-        is_unread = awaits_worker and self._machine.has(Feature.JOB_TIMERS)
+        ready = delayed = in_flight = 0
+        awaits_worker, hidden = (
+            not has_topics(group, self._machine.topics),
+            hidden_jobs_of(group, self._machine.topics),
+        )
+        is_unread = awaits_worker or (hidden is not None and hidden.topic_id not in group.topics)
         for ownership in group.topics.values():
             for waiting in ownership.timers.waiting.values() if ownership.timers is not None else ():
                 ready, delayed = ready + waiting.due, delayed + waiting.count - waiting.due
         for place, offset, end in self._open_partitions(group):
             partition = dispatcher.partitions.get(place)
-            if not dispatcher.is_source(place):  # a lane of jobs that were sent with a delay
-                delayed += max(0, end - (offset if partition is None else partition.first_new))
+            if not dispatcher.is_source(place):  # hidden jobs, which are delayed until they move
+                partition = dispatcher.partition(place, now_s)
+                delayed += partition.count_ready(end, now_s) + len(partition.waiting)
             elif partition is None and place[1] not in group.topics[place[0]].settled:
                 ready += end - offset
             else:
@@ -163,14 +165,18 @@ class QueueInspection:
         if found is None:
             raise Refusal(Reason.NO_LEADER, "the new leader is not ready yet; retry")
         dispatcher, now_s = found
-        response = pb.InspectQueueResponse(token=token_at(self._machine, self._machine.applied_index))
+        response = pb.InspectQueueResponse(token=job_token(self._machine))
         response.awaits_worker = not has_topics(group, self._machine.topics)
         most = min(request.max_records or _RECORDS_MAX, _RECORDS_MAX)
         budget = YieldBudget()
         topics = filter(None, map(self._machine.topics.with_id, group.topics))
         for topic in sorted(topics, key=lambda topic: topic.name):
             timers = await _first_timers(TimerLanes(self._raft_group, group, topic), most)
-            for number in range(len(topic.partitions)) if sees_topic(caller, topic.name) else ():
+            for number in (
+                range(len(topic.partitions))
+                if caller.sees(topic.name if queue_id_of(topic) is None else "*")
+                else ()
+            ):
                 if self._manager.dispatcher(group.group_id) is None:
                     raise Refusal(Reason.NO_LEADER, "the leader changed or the queue was deleted; retry")
                 if dispatcher.granted_at((topic.topic_id, number)) is not None:
@@ -232,4 +238,8 @@ def _partition_of(
             wait_ms=max(0, math.ceil((until_s[offset] - now_s) * 1000)),
             held_ms=0 if held is None else int((now_s - held.since_s) * 1000),
         )
+    if queue_id_of(topic) is not None:  # hidden jobs are delayed until they move
+        described.ready, described.delayed = 0, described.delayed + ready
+        for each in described.records:
+            each.wait_ms = max(1, each.wait_ms)
     return described

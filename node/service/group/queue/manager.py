@@ -11,7 +11,7 @@ from dataclasses import replace
 from itertools import groupby, islice
 from typing import Any, Final, Protocol
 
-from quorumlog.node.base.refusal import Refusal, require
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.signal import Signal
 from quorumlog.node.base.yield_budget import SLICE_US, YieldBudget
 from quorumlog.node.machine.group import job_acks
@@ -27,13 +27,12 @@ from quorumlog.node.service.group.queue.dead_letters import DeadLetters
 from quorumlog.node.service.group.queue.deleted_jobs import DeletedJobs
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher, Job
 from quorumlog.node.service.group.queue.gaps import Gaps
-from quorumlog.node.service.group.queue.lanes import Lanes
+from quorumlog.node.service.group.queue.hidden_jobs import HiddenJobs
 from quorumlog.node.service.group.queue.queue_partition import Range
 from quorumlog.node.service.group.queue.scheduler import JobScheduler
 from quorumlog.node.service.group.subscribers import Subscribers
 from quorumlog.proto import entry_pb2
-from quorumlog.proto.delays import LEVEL_7_RETRY_MS, MAX_DELAY_MS, PARTITIONS
-from quorumlog.proto.features import Feature
+from quorumlog.proto.delays import MAX_DELAY_MS, PARTITIONS
 from quorumlog.proto.protocol import FOR_EVER_MS, MAX_ATTEMPTS
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.stamp import raft_index_of
@@ -82,7 +81,7 @@ class QueueManager:
         self._machine = raft_group.machine
         self._subscribers = subscribers
         self.dead_letters = DeadLetters(raft_group)
-        self.lanes = Lanes(raft_group, self.ack_batcher, self._spawn)
+        self.hidden_jobs = HiddenJobs(raft_group, self.ack_batcher, self.dead_letters, self._spawn, self.wake)
         self._gaps = Gaps(raft_group)
         self._deleted = DeletedJobs(0)  # a new one for each leadership
         self.scheduler = JobScheduler(raft_group, lambda: 0.0, self._spawn, self.wake)  # likewise
@@ -144,7 +143,8 @@ class QueueManager:
             for settled in each.settled.values()
         ):
             return "all queues together have reached the limit of the table queue_acks"
-        return found[0].stop_reason(found[1]) or self._scheduling_problem(found[0])
+        reason = found[0].stop_reason(found[1]) or self._scheduling_problem(found[0])
+        return reason or self.hidden_jobs.stop_reason(group_id)
 
     def _scheduling_problem(self, dispatcher: Dispatcher) -> str:
         """Return why a step of JobScheduler fails that the queue still needs, or ""."""
@@ -186,6 +186,7 @@ class QueueManager:
         if self._scheduling_problem(found[0]) or found[0].withholds_jobs(member.member_id, found[1]):
             return True
         is_preparing = self.scheduler.is_busy(member.group_id) or self._subscribers.is_waiting(found[0].group)
+        is_preparing = is_preparing or self.hidden_jobs.is_busy(member.group_id)
         if not is_complete or is_preparing or member.member_id in self._checking.values():
             raise Refusal(Reason.BUSY, "the leader has not finished dispatching the ready jobs; retry")
         return False
@@ -261,6 +262,7 @@ class QueueManager:
             self.failures.pop(group_id, None)
             self._deleted.forget(group_id)
             self.scheduler.forget(group_id)
+            self.hidden_jobs.forget(group_id)
         elif dispatcher is not None:
             self._expires_s = self._overdue_s = 0.0  # settings changed, or a member left
             self._notify_lost(
@@ -270,6 +272,7 @@ class QueueManager:
             dispatcher = Dispatcher(group, self._machine.topics, self._subscribers, now_s)
             self._dispatchers[group_id] = dispatcher
             self._deleted.recall(group)
+            self.hidden_jobs.forget(group_id)  # what it knows may be from an earlier leadership
             for member in self._members.values():
                 if member.group_id == group_id:
                     member.report_in_flight(dispatcher, now_s)
@@ -346,7 +349,7 @@ class QueueManager:
                     now_s = clock()
                 if settles:
                     self._settle_overdue(dispatcher, now_s)
-                    self.lanes.forward_due(dispatcher)
+                    self.hidden_jobs.forward_due(dispatcher)
                     self.scheduler.move_timers(dispatcher, range(PARTITIONS))
                 if not self._dispatch(dispatcher, now_s):
                     self._due[group_id] = 0.0
@@ -374,13 +377,13 @@ class QueueManager:
             pause.paused_for_ms, pause.pause_reason = 0, ""
         if pause is not None:
             change = entry_pb2.ConfigureGroup(group_id=dispatcher.group.group_id, settings=pause)
-            if self._machine.has(Feature.JOB_TIMERS):  # do not undo an operator's change in flight
-                change.expected.CopyFrom(dispatcher.group.settings)
+            change.expected.CopyFrom(dispatcher.group.settings)  # do not undo an operator's change in flight
             self._spawn(self._configure(change))
         self._report_deleted(dispatcher)
         ranges = list(islice(dispatcher.dispatch(now_s), _RANGES_MAX))
         if dispatcher.to_schedule or dispatcher.timed_topics:
             self.scheduler.advance(dispatcher)
+        self.hidden_jobs.place_due(dispatcher, now_s)
         for job in ranges:
             topic, first = self._machine.topics.with_id(job.place[0]), job.records.first
             assert topic is not None, f"jobs must not be dispatched from the deleted topic {job.place[0]}"
@@ -482,8 +485,6 @@ class QueueManager:
             if delay_ms is None:
                 delay_ms = BACK_OFF_MS[min(attempt, len(BACK_OFF_MS)) - 1]
                 delay_ms = int(delay_ms * random.uniform(1 - _SPREAD, 1 + _SPREAD))
-            if delay_ms > LEVEL_7_RETRY_MS:
-                require(self._machine, Feature.JOB_TIMERS, "a retry after more than 49 days")
             failure = Failure(attempt, min(delay_ms, MAX_DELAY_MS))
             await self.ack_batcher.settle(where, (), [(offset, failure)])
 
@@ -500,7 +501,7 @@ class QueueManager:
             topic, granted_at = self._machine.topics.with_id(place[0]), dispatcher.granted_at(place)
             if topic is None or granted_at is None:
                 continue
-            # Delayed jobs in lanes are meant to be old.
+            # Hidden jobs are meant to be old.
             if not dispatcher.has_open_records(place) or not dispatcher.is_source(place):
                 continue
             try:

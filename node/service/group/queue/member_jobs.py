@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.session_tokens import token_at
+from quorumlog.node.base.session_tokens import job_token
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.settled import Run, runs_of
 from quorumlog.node.machine.topics import unknown_id, unknown_partition
@@ -82,7 +82,7 @@ class MemberJobs:
         given = pb.JobsGiven(
             ranges=self._ranges(jobs),
             timeout_ms=min(timeout_ms or HANDLER_TIMEOUT_MS, 2**32 - 1),
-            token=token_at(self._machine, self._machine.applied_index),
+            token=job_token(self._machine),
             time_ms=self._consensus.cluster_time_ms,
             delivery=self._manager.next_delivery(AckTarget(self.group_id, jobs[0].place, jobs[0].granted_at)),
         )

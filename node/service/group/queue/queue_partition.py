@@ -99,6 +99,11 @@ class QueuePartition:
         return max(self.next_offset, self._offset)
 
     @property
+    def reopened(self) -> Collection[int]:
+        """The offsets of the jobs that are open again."""
+        return self._settled.reopened.keys()
+
+    @property
     def is_blank(self) -> bool:
         """Whether every open job is new, so that a new QueuePartition could replace this one."""
         if self.in_flight or self._ready or self._waiting or self._suspects or self._settled:
@@ -184,7 +189,7 @@ class QueuePartition:
 
     def first_ready(self, end: int, most: int) -> list[int]:
         """Return the first `most` offsets before `end` whose jobs are ready for delivery."""
-        found = {offset for offset in self._ready if self._is_free(offset)}
+        found = {offset for offset in self._ready if self.is_free(offset)}
         offset = self._settled.done_until(self.first_new)
         while offset < end and len(found) < most:
             if offset not in self.in_flight and offset not in self._due:
@@ -406,7 +411,7 @@ class QueuePartition:
     def _is_open(self, offset: int) -> bool:
         return self._settled.is_open(offset, self._offset)
 
-    def _is_free(self, offset: int) -> bool:
+    def is_free(self, offset: int) -> bool:
         """Return whether a job is open, and neither in flight nor waiting for its retry."""
         return offset not in self.in_flight and offset not in self._due and self._is_open(offset)
 
@@ -422,7 +427,7 @@ class QueuePartition:
         found, passed = None, []
         while self._ready and found is None:
             first = heapq.heappop(self._ready)
-            if not self._is_free(first):
+            if not self.is_free(first):
                 continue
             if first in self._isolated and not isolated:
                 passed.append(first)
@@ -438,7 +443,7 @@ class QueuePartition:
 
     def _extends_range(self, offset: int, first: int) -> bool:
         """Return whether the job at `offset` can be redelivered in one batch with the job at `first`."""
-        is_free = self._is_free(offset)
+        is_free = self.is_free(offset)
         is_alike = (offset in self._suspects) == (first in self._suspects)
         is_shared = self._isolated.isdisjoint((first, offset))
         return is_free and is_alike and is_shared and self.attempt(offset) == self.attempt(first)

@@ -1,16 +1,19 @@
-"""Reads the records of jobs, dead letters and timers on the leader."""
+"""Reads and encodes the records of jobs, dead letters and timers on the leader."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from quorumlog.node.base.decoding import longest_us, parse_batch
+from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import Isolation, OnLost, TopicPartition, ignore_lost
-from quorumlog.proto import service_pb2
-from quorumlog.proto.batch import BatchColumns, BatchError, check_batch
+from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.batch import BatchColumns, BatchError, Record, check_batch, encode_batch
 from quorumlog.storage.format.offset_index import BatchRow
+
+_UNLIMITED: Final = 1 << 31  # the record was already accepted, so producer limits do not apply
 
 
 class ReadBatch(NamedTuple):
@@ -38,7 +41,7 @@ async def read_batches(
     rejects. Raises the errors of Reader.
     """
     reader = raft_group.reader
-    selected = await reader.select(place, offsets.start, max_bytes, Isolation.COMMITTED, on_lost=on_lost)
+    selected = await reader.select(place, offsets.start, max_bytes, Isolation.JOBS, on_lost=on_lost)
     response = service_pb2.FetchResponse.FromString(await raft_group.encoder.message(selected))
     rows = {row.base_offset: row for _, row in selected.located}
     found = []
@@ -56,3 +59,11 @@ async def read_batches(
         except BatchError as error:
             on_malformed(error)
     return found, min(offsets.stop, selected.next_offset)
+
+
+def append_of(topic: Topic, near: int, record: Record, contents: int) -> tuple[entry_pb2.Append, bytes]:
+    """Build the append of a record to partition `near`, modulo the topic's partition count."""
+    header, body = encode_batch([record], max_record_bytes=_UNLIMITED)
+    header.contents = contents
+    partition = near % len(topic.partitions)
+    return entry_pb2.Append(topic_id=topic.topic_id, partition=partition, batch=header), body

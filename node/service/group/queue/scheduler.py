@@ -25,8 +25,7 @@ from quorumlog.node.service.group.queue.records import read_batches
 from quorumlog.node.service.group.queue.timer_lanes import TIMERS_MAX, Timer, TimerLanes, part_of
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import BatchError
-from quorumlog.proto.delays import PARTITIONS, READY, Delay
-from quorumlog.proto.features import Feature
+from quorumlog.proto.delays import PARTITIONS, READY, Delay, attempts_of
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.storage.errors import StorageError
@@ -67,7 +66,7 @@ class JobScheduler:
 
     def advance(self, dispatcher: Dispatcher) -> None:
         """After a dispatch, give timers to the jobs that need one, and reopen due jobs if there is space."""
-        for place in dispatcher.to_schedule if self._machine.has(Feature.JOB_TIMERS) else ():
+        for place in dispatcher.to_schedule:
             if (key := (dispatcher.group.group_id, *place)) not in self._running:
                 self._start(key, self._park(dispatcher, place))
         self.move_timers(dispatcher, [READY])
@@ -160,12 +159,12 @@ class JobScheduler:
         )
         timers, foreign = [], Settled()
         delays = (
-            (batch, position, delay)
+            (batch, position, delay, attempts_of(headers))
             for batch in batches
             for position, headers in batch.columns.headers.items()
             if (delay := Delay.of(headers, topic.name)) and partition.is_untouched(batch.offset(position))
         )
-        for count, (batch, position, delay) in enumerate(delays):
+        for count, (batch, position, delay, attempts) in enumerate(delays):
             offset, row, parts = batch.offset(position), batch.row, batch.columns.parts
             if count == TIMERS_MAX:
                 following = offset
@@ -178,10 +177,10 @@ class JobScheduler:
                 )
             if delay.queue not in ("", group.name):
                 foreign.add((offset, offset + 1))
-            elif delay.delay_ms > waited_ms or group.settings.max_age_ms:  # its age counts from its reopening
-                timers.append(
-                    Timer(number, offset, partition.granted_at, 0, 0, max(0, delay.delay_ms - waited_ms))
-                )
+            # A job's age counts from its reopening, which also restores its attempts.
+            elif delay.delay_ms > waited_ms or group.settings.max_age_ms or attempts:
+                wait_ms = max(0, delay.delay_ms - waited_ms)
+                timers.append(Timer(number, offset, partition.granted_at, attempts, 0, wait_ms))
         if timers or foreign:
             settle = AckTarget(group.group_id, (topic.topic_id, number), partition.granted_at).settle_runs(
                 foreign.runs
