@@ -64,7 +64,8 @@ Placeholders for templates in -f, separated by literal text:
     "--delimiter",
     default=r"\n",
     metavar="TEXT",
-    help=r"separator between records, such as '\0' (default: LF or CRLF); for CSV, between columns",
+    help=r"separator between records, such as '\0' (default: LF or CRLF); for CSV, between "
+    "columns, where ', ' also drops the spaces after each comma",
 )
 @click.option("--whole", is_flag=True, help="send each file as one record")
 @click.option(
@@ -81,12 +82,18 @@ Placeholders for templates in -f, separated by literal text:
     "--skip-lines",
     type=whole(0, MAX_INT32),
     metavar="N",
-    help="skip the first N lines of each input, such as a title; 0 confirms that a CSV header is not a title",
+    help="skip the first N lines of each input, such as a title",
 )
 @click.option(
     "--quoting",
     type=OneOf(("csv", "none")),
-    help="whether quotes enclose CSV fields, or are data (default: csv, but detected for TSV)",
+    help="whether quotes enclose CSV fields, or are data (default: csv; with tabs, the one that fits)",
+)
+@click.option("--columns", metavar="NAME,...", help="names for the columns of CSV that has no header")
+@click.option(
+    "--first-row",
+    type=OneOf(("header", "data")),
+    help="what CSV's first row is; --columns replaces a header (default: header, but data with --columns)",
 )
 @click.option(
     "-f",

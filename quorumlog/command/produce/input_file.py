@@ -1,15 +1,16 @@
-"""InputFile: converts the chunks of one file, of stdin or of the VALUEs to rows. No I/O."""
+"""InputFile: converts the chunks of one input to rows, if each line is a record. No I/O."""
 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from itertools import chain
 from typing import Final
 
-from quorumlog.command.produce.csv_format import CsvFormat
 from quorumlog.command.produce.input_options import InputOptions
-from quorumlog.command.produce.rows import Rows
-from quorumlog.command.produce.signatures import START_BYTES, check_no_nulls, check_start
+from quorumlog.command.produce.rows import Chunks, Rows
+from quorumlog.command.produce.signatures import check_no_nulls, checked
+from quorumlog.command.produce.text_stream import TextStream
 from quorumlog.proto.text import BadText
 
 _BAD_LINES_MAX: Final = 1_000  # before the first record; a program's start-up banner is shorter
@@ -21,7 +22,7 @@ _LONE_CR: Final = (
 
 
 class InputFile:
-    """Accounts for each line: it is part of a record or a header, empty, or skipped with a reason."""
+    """Accounts for each line: it is a record, empty, or skipped with a reason."""
 
     def __init__(
         self, name: str, options: InputOptions, record_size_max: int, *, only_checks: bool = False
@@ -30,38 +31,34 @@ class InputFile:
         self._name, self._options, self._only_checks = name, options, only_checks
         self._text = options.text_stream()
         self._splitter = options.splitter(record_size_max)
-        self._format = options.new_format(only_checks=only_checks)
-        self._start = b""
+        self._format = options.new_format()
         self._bad_lines: dict[int, str] = {}  # unreported, since the whole file may have another format
         self._warned: set[str] = set()
-        self.has_records = False
+        self._has_records = False
 
-    @property
-    def line(self) -> int:
-        """The number of the last line whose record, if any, has been returned."""
-        return self._splitter.lines - (self._format.held_lines if isinstance(self._format, CsvFormat) else 0)
+    def convert(self, chunks: Chunks, emit: Callable[[Rows], None]) -> None:
+        """Emit the rows of each chunk. Raises BadText, and UnknownOption for binary input."""
+        options = self._options
+        chunks = checked(self._name, chunks, options.encoding) if self._text else chunks
+        for chunk in chain(filter(None, chunks), [b""]):
+            text = self._decoded(self._text, chunk) if self._text else chunk
+            if not (self._only_checks and self._has_records):
+                emit(self._rows(text, final=not chunk))
+            elif not (options.is_text or options.encoding):  # else the rest must be decodable
+                return
 
-    def feed(self, chunk: bytes) -> Rows:
-        """Add a chunk; an empty one ends the file. Raises BadText, and UnknownOption for binary input."""
-        text, final = chunk, not chunk
-        if self._text is not None:
-            is_start = not self._splitter.lines and len(self._start) < START_BYTES
-            if is_start:
-                self._start += chunk[:START_BYTES]
-                check_start(self._name, self._start, self._options.encoding)
-            if is_start and not self._options.encoding and not self._options.allows_nulls:
-                check_no_nulls(self._name, chunk)
-            text = self._text.feed(chunk, final=final)
-            if is_start and not self._options.allows_nulls:
-                check_no_nulls(self._name, text)
-        if self._only_checks and self.has_records and not isinstance(self._format, CsvFormat):
-            return Rows()
+    def _decoded(self, stream: TextStream, chunk: bytes) -> bytes:
+        refuses_nulls = not (self._splitter.lines or self._options.allows_nulls)
+        check_no_nulls(self._name, chunk if refuses_nulls and not self._options.encoding else b"")
+        text = stream.feed(chunk, final=not chunk)
+        check_no_nulls(self._name, text if refuses_nulls else b"")
+        return text
+
+    def _rows(self, text: bytes, *, final: bool) -> Rows:
         rows = self._parse(self._splitter.feed(text) + (self._splitter.finish() if final else []), final)
         if self._options.warns_of_cr and b"\r" in text:
             rows.warnings["CR"] = _LONE_CR
-        rows.warnings = {
-            subject: each for subject, each in rows.warnings.items() if subject not in self._warned
-        }
+        rows.warnings = {name: each for name, each in rows.warnings.items() if name not in self._warned}
         self._warned.update(rows.warnings)
         return rows
 
@@ -77,10 +74,9 @@ class InputFile:
         numbers = [number for number in numbers if number not in long] if long else numbers
         above = bisect_right(numbers, self._options.skip_lines)
         long = {number: size for number, size in long.items() if number > self._options.skip_lines}
-        if long and isinstance(self._format, CsvFormat):  # it may have opened or closed a quote
-            raise BadText(f"line {min(long)} is too long, so the rows after it cannot be read")
         rows = self._format.rows(lines[above:], numbers[above:], final=final)
-        self.has_records |= bool(rows.values)
+        rows.line = splitter.lines
+        self._has_records |= bool(rows.values)
         self._hold_bad_lines(rows, final)
         for number, size in long.items():
             rows.skipped[number] = f"the line has {size} bytes; a record may have at most {limit}"
@@ -90,7 +86,7 @@ class InputFile:
     def _hold_bad_lines(self, rows: Rows, final: bool) -> None:
         """Delay the report of bad lines until there is a good one. Raises BadText if there is none."""
         rows.skipped, self._bad_lines = self._bad_lines | rows.skipped, {}
-        if not self.has_records and len(rows.skipped) > 1:
+        if not self._has_records and len(rows.skipped) > 1:
             if final or len(rows.skipped) > _BAD_LINES_MAX:
                 number, reason = min(rows.skipped.items())
                 count = len(rows.skipped)

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import csv
+import io
 import os
+import re
 
 from quorumlog.client.base.errors import UnknownOption
 from quorumlog.client.producer.outgoing import ProducerRecord
-from quorumlog.command.produce.csv_format import CsvFormat
+from quorumlog.command.produce.csv_table import Stated
 from quorumlog.command.produce.line_formats import InputFormat, JsonLines, LineFormat, PlainLines
 from quorumlog.command.produce.lines import LineSplitter
 from quorumlog.command.produce.rows import Rows
@@ -14,7 +17,6 @@ from quorumlog.command.produce.text_stream import TextStream
 from quorumlog.command.shell.ignored_options import given, warn_ignored
 from quorumlog.command.shell.parser import Options
 from quorumlog.command.shell.templates import parse_escapes
-from quorumlog.proto.protocol import BATCH_BYTES_MAX
 
 # A byte of a value takes up to 6 bytes in JSON, and a header of one byte takes 33.
 _JSON_GROWTH = 34
@@ -31,49 +33,38 @@ class InputOptions:
         self._headers = tuple(_header(each) for each in options.header)
         self._header_bytes = sum(len(name.encode()) + len(value) for name, value in self._headers)
         self._key_delimiter = _unescaped("--key-delimiter", options.key_delimiter or "")
-        self._is_csv = options.format == "csv"
+        self.is_csv: bool = options.format == "csv"
         self._is_json = options.as_json or options.format == "json"
-        self._template = None if self._is_csv or self._is_json else _template(options)
+        self._template = None if self.is_csv or self._is_json else _template(options)
         self._delimiter = _delimiter(options)  # of columns in CSV, else of records
-        self._ends_with_newline = self._is_csv or self._delimiter is None
+        self.stated = _stated(options, self._delimiter if self.is_csv else None)
         self.encoding = _encoding(options.encoding)
         self.skip_lines: int = options.skip_lines or 0
         self.is_exact: bool = options.raw or options.whole
-        self.is_text = self._is_csv or self._is_json or options.key_field is not None
-        self.warns_of_cr = self._ends_with_newline and not (self.is_exact or self.is_text)
+        self.is_text = self._is_json or options.key_field is not None
+        self.warns_of_cr = self._delimiter is None and not self.is_exact
         self.allows_nulls = (
-            (not self._ends_with_newline and self._delimiter not in (b"\n", b"\r", b"\r\n"))
+            self._delimiter not in (None, b"\n", b"\r", b"\r\n")
             or b"\0" in self._key_delimiter
             or (self._template is not None and self._template.has_nulls)
         )
 
     def text_stream(self) -> TextStream | None:
         """Return a decoder for one input, or None with --raw or --whole."""
-        if self.is_exact:
-            return None
-        return TextStream(self.encoding, crlf=self._ends_with_newline, is_text=self.is_text)
+        crlf = self._delimiter is None
+        return None if self.is_exact else TextStream(self.encoding, crlf=crlf, is_text=self.is_text)
 
     def splitter(self, record_size_max: int) -> LineSplitter:
         """Return a line splitter that skips the lines that are too long to become a record."""
-        if self._is_csv:  # the producer checks the size of the record
-            return LineSplitter(BATCH_BYTES_MAX)
         fixed = len(self._key or b"") + self._header_bytes
         most = record_size_max * _JSON_GROWTH if self._is_json else record_size_max - fixed
         return LineSplitter(most, None if self._options.whole else self._delimiter or b"\n")
 
-    def new_format(self, *, only_checks: bool) -> CsvFormat | LineFormat | PlainLines:
-        """Return a parser for one input."""
-        options = self._options
-        if self._is_csv:
-            delimiter = self._delimiter.decode() if self._delimiter else None
-            return CsvFormat(
-                delimiter, options.key_field, options.quoting, options.skip_lines == 0, only_checks
-            )
-        return (
-            JsonLines(options.key_field)
-            if self.is_text
-            else self._template or PlainLines(self._key_delimiter)
-        )
+    def new_format(self) -> LineFormat | PlainLines:
+        """Return a parser for the lines of one input."""
+        if self.is_text:
+            return JsonLines(self._options.key_field)
+        return self._template or PlainLines(self._key_delimiter)
 
     def complete(self, rows: Rows) -> None:
         """Apply -Z, -k and -H. Also apply -p and -T if there are `records`; else they hold for all rows."""
@@ -134,7 +125,10 @@ def _check_combination(options: Options) -> None:
             options.skip_lines is not None and (options.values or options.whole),
             "--skip-lines: cannot be combined with VALUE or --whole",
         ),
-        (options.quoting is not None and not is_csv, "--quoting: needs --format csv"),
+        (options.quoting and not is_csv, "--quoting: needs --format csv"),
+        (options.columns and not is_csv, "--columns: needs --format csv"),
+        (options.first_row and not is_csv, "--first-row: needs --format csv"),
+        (options.first_row == "data" and not options.columns, "--first-row data: needs --columns"),
         (is_csv and options.raw, "--raw: cannot be combined with --format csv"),
         (
             options.key_field is not None and (splits_key or (has_format and not is_csv)),
@@ -177,9 +171,19 @@ def _delimiter(options: Options) -> bytes | None:
     if not given("delimiter"):
         return None
     found = _unescaped("--delimiter", options.delimiter)
-    if options.format == "csv" and (len(found) > 1 or not found.isascii() or found in b'"\r\n\0'):
+    if options.format == "csv" and not re.fullmatch(rb'[^"\r\n\0\x80-\xff] ?', found):
         raise UnknownOption(r"--delimiter: expected one character between columns, such as ';' or '\t'")
     return found
+
+
+def _stated(options: Options, delimiter: bytes | None) -> Stated:
+    columns = next(csv.reader(io.StringIO(options.columns or "", newline="")), [])
+    names = [name.strip() for name in columns if name.strip()]
+    if options.columns and not 0 < len(names) == len(set(names)):
+        raise UnknownOption(f"--columns: expected different names, such as a,b, got {options.columns!r}")
+    first_row = options.first_row or ("header" if options.skip_lines == 0 and not columns else None)
+    mark = delimiter.decode() if delimiter else None
+    return Stated(mark, options.quoting, columns, first_row, options.key_field)
 
 
 def _unescaped(flag: str, text: str) -> bytes:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 
@@ -22,60 +22,35 @@ class LineSplitter:
     delimiter: bytes | None = b"\n"  # None: the whole stream is one line
     lines: int = 0  # so far, including skipped ones
     skipped: list[SkippedLine] = field(default_factory=list)  # until the caller clears it
-    _pending: list[bytes] = field(default_factory=list)
-    _pending_size: int = 0
-    _held: bytes = b""  # perhaps the first part of a delimiter
+    _pending: bytearray = field(default_factory=bytearray)  # the incomplete line, or only its end
+    _dropped_size: int = 0  # of its start, if it is too long
 
     def feed(self, chunk: bytes) -> list[bytes]:
         """Add a chunk; return the lines that it completes."""
-        *ends, rest = (self._held + chunk).split(self.delimiter) if self.delimiter else (chunk,)
-        rest, self._held = self._without_part(rest)
-        complete = []
-        if ends:
-            self._keep(ends[0])
-            complete += self._complete()
-            if max(map(len, ends)) <= self.max_line_size:
-                self.lines += len(ends) - 1
-                complete += ends[1:]
-            else:
-                complete += self.take(ends[1:])
-        self._keep(rest)
-        return complete
+        overlap = len(self.delimiter or b".") - 1  # a delimiter may begin in the previous chunk
+        searched = max(0, len(self._pending) - overlap)
+        self._pending += chunk
+        lines = []
+        if self.delimiter and self._pending.find(self.delimiter, searched) >= 0:
+            *lines, self._pending[:] = bytes(self._pending).split(self.delimiter)
+        lines = self.take(lines)
+        if (size := len(self._pending) - overlap) > self.max_line_size:
+            self._dropped_size += size
+            del self._pending[:size]
+        return lines
 
-    def take(self, lines: Iterable[bytes]) -> list[bytes]:
+    def take(self, lines: Sequence[bytes]) -> list[bytes]:
         """Count input that is already split into lines, and return the lines within the size limit."""
-        complete = []
-        for line in lines:
-            self._keep(line)
-            complete += self._complete()
-        return complete
+        first, self.lines = self.lines + 1, self.lines + len(lines)
+        if not lines or (not self._dropped_size and max(map(len, lines)) <= self.max_line_size):
+            return list(lines)
+        sizes, self._dropped_size = [self._dropped_size + len(lines[0]), *map(len, lines[1:])], 0
+        self.skipped += (
+            SkippedLine(*each) for each in enumerate(sizes, first) if each[1] > self.max_line_size
+        )
+        return [line for line, size in zip(lines, sizes, strict=True) if size <= self.max_line_size]
 
     def finish(self) -> list[bytes]:
         """End the stream; return its last line, if it has no delimiter."""
-        self._keep(self._held)
-        self._held = b""
-        return self._complete() if self._pending_size else []
-
-    def _without_part(self, rest: bytes) -> tuple[bytes, bytes]:
-        """Split a line into its text and any trailing bytes that may begin a multi-byte delimiter."""
-        delimiter = self.delimiter or b""
-        for size in range(min(len(delimiter) - 1, len(rest)), 0, -1):
-            if rest.endswith(delimiter[:size]):
-                return rest[:-size], rest[-size:]
-        return rest, b""
-
-    def _keep(self, part: bytes) -> None:
-        self._pending_size += len(part)
-        if self._pending_size > self.max_line_size:
-            self._pending.clear()
-        elif part:
-            self._pending.append(part)
-
-    def _complete(self) -> list[bytes]:
-        self.lines += 1
-        line, size = b"".join(self._pending), self._pending_size
-        self._pending, self._pending_size = [], 0
-        if size > self.max_line_size:
-            self.skipped.append(SkippedLine(self.lines, size))
-            return []
-        return [line]
+        line, self._pending[:] = bytes(self._pending), b""
+        return self.take([line] if line or self._dropped_size else [])

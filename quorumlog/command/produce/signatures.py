@@ -8,6 +8,7 @@ import re
 from typing import Final
 
 from quorumlog.client.base.errors import UnknownOption
+from quorumlog.command.produce.rows import Chunks
 
 START_BYTES: Final = 8_000  # as much as git searches for a null byte
 
@@ -54,6 +55,15 @@ def check_start(name: str, start: bytes, encoding: str | None = None) -> None:
     for signature, kind, advice in _FORMATS + (() if codec.startswith(("utf-16", "utf-32")) else _MARKS):
         if re.match(signature, start, re.DOTALL):
             raise _refusal(name, kind, advice)
+
+
+def checked(name: str, chunks: Chunks, encoding: str | None) -> Chunks:
+    """Pass chunks on, after check_start() with as much of the start as has arrived."""
+    start = b""
+    for chunk in chunks:
+        if chunk and len(start) < START_BYTES:
+            check_start(name, start := start + chunk[:START_BYTES], encoding)
+        yield chunk
 
 
 def check_no_nulls(name: str, text: bytes) -> None:

@@ -48,6 +48,7 @@ def test_another_encoding_needs_the_option(flags, encoding):
         ("a\n".encode("utf-16"), "--encoding cp1252", "--encoding utf-16"),
         ("ä\n".encode("utf-8-sig"), "--encoding cp1252", "omit --encoding"),
         (b"a\nb\nK\xf6ln\nM\xfcnchen\n", "-f csv", "line 3 is not UTF-8: .*--encoding"),
+        ("a\n".encode("utf-16-le"), "-f csv --encoding utf-16", "line 1 is not utf-16: .*utf-16-le"),
         (b'{"a": "K\xf6ln"}\n', "--key-field a", "line 1 is not UTF-8: .*--encoding"),
         (b'[\n{"a": 1},\n{"a": 2}\n]\n', "--key-field a", "array with `jq"),
         (b'[{"value": 1}]', "-J", "array with `jq"),
@@ -67,10 +68,12 @@ def test_a_banner_above_json_lines_is_skipped():
     assert (parsed.pairs, list(parsed.skipped)) == ([(b"1", b'{"a": 1}'), (b"2", b'{"a": 2}')], [1, 2])
 
 
-def test_a_bare_cr_is_reported_once_in_plain_lines():
+def test_a_bare_cr_is_reported_once():
     parsed = parse("a\rb\r", "", 1)
     assert (parsed.pairs, len(parsed.warnings)) == ([(None, b"a\rb\r")], 1)
-    assert parse('{"value": "a"}\r{"value": "b"}\r', "-J").pairs == [(None, b"a"), (None, b"b")]
+    parsed = parse(lines := '{"value": "a"}\r{"value": "b"}\r', "-J")
+    assert (parsed.records, r"-D '\r'" in parsed.warnings[0]) == ([], True)
+    assert parse(lines, r"-J -D '\r'").pairs == [(None, b"a"), (None, b"b")]
 
 
 @pytest.mark.parametrize(
@@ -116,6 +119,11 @@ def test_what_has_no_effect_gets_a_warning(flags, content, warning, capsys):
         ("--encoding hex", "--encoding: expected a name"),
         ("v --skip-lines 1", "--skip-lines"),
         ("--quoting none", "--quoting: needs --format csv"),
+        ("--columns a", "--columns: needs --format csv"),
+        ("--first-row header", "--first-row: needs --format csv"),
+        ("-f csv --first-row data", "--first-row data: needs --columns"),
+        ("-f csv --columns a,a", "--columns: expected different names"),
+        ("-f csv -D ;;", "--delimiter: expected one character"),
         (r"-K \q", "--key-delimiter: unknown escape"),
         ("-f tsv", "--format: expected json, csv (which also reads TSV)"),
     ],

@@ -63,7 +63,7 @@ def test_lines_that_are_too_long_are_reported_with_their_number_and_not_kept() -
     assert splitter.feed(b"abc\nabcd\nab") == [b"abc"]
     for _ in range(100):
         assert splitter.feed(b"x" * 100) == []
-        assert sum(map(len, splitter._pending)) <= 3
+        assert len(splitter._pending) <= 3
     assert splitter.feed(b"\nlast") == []
     assert splitter.finish() == []
     assert splitter.skipped == [SkippedLine(2, 4), SkippedLine(3, 10_002), SkippedLine(4, 4)]

@@ -1,6 +1,7 @@
 """`produce` and `consume` with a node: what is stored, in which order, and what the command reports."""
 
 import asyncio
+import re
 
 import pytest
 
@@ -21,26 +22,47 @@ async def stored(client, topic="t"):
 
 async def test_messages_name_the_columns_the_file_and_its_line(node, client, tmp_path):
     await client.create_topic("t")
-    (march := tmp_path / "march").write_text("id,item\n1,tea\n2,milk\n")
-    (april := tmp_path / "april").write_text("id;price\n3;1\n4\n")
-    done = await run(
-        None, "-s", node.address, "produce", "t", "-f", "csv", "-i", str(march), "-i", str(april)
-    )
+    (march := tmp_path / "march").write_text("id,item\n1,tea\nid,item\n2,milk\nid,item\n")
+    (april := tmp_path / "april").write_text("id,price\n3,1\n4\n")
+    words = "-f", "csv", "-D", ",", "--first-row", "header", "-i", str(march), "-i", str(april)
+    done = await run(None, "-s", node.address, "produce", "t", *words)
     assert done.code == 1
-    assert f"{march}: columns: 'id', 'item'\n{april}: columns: 'id', 'price'\n" in done.err
-    assert f"{april}: line 3: skipped: expected 2 fields" in done.err
+    assert f"{march}: columns: 'id', 'item'\nwarning: {march}: line 3 repeats the header" in done.err
+    assert f"{april}: columns: 'id', 'price'\n{april}: line 3: skipped: expected 2 fields" in done.err
+    assert "; 1 skipped; 2 repeated headers dropped" in done.err
     assert len(await stored(client)) == 3
 
 
-@pytest.mark.parametrize("last", [b"1,K\xf6ln\n", b'1,"a\n2,b"\n'], ids=["encoding", "quote"])
-async def test_a_late_mistake_of_a_file_is_found_before_any_record_is_stored(node, client, tmp_path, last):
+@pytest.mark.parametrize(
+    ("flags", "first", "second", "line"),
+    [
+        ("--key-field id", b'{"id": 1}\n', b'{"id": "%01000d"}\n' % 1 * 3000 + b"K\xf6ln\n", 3001),
+        ("-f csv", b"id,item\n1,tea\n", b"id,item;price\n1,tea;3\n", 1),
+    ],
+    ids=["the encoding of JSON", "the sample of CSV"],
+)
+async def test_all_files_are_checked_before_any_record_is_stored(
+    node, client, tmp_path, flags, first, second, line
+):
     await client.create_topic("t")
-    (good := tmp_path / "good").write_text("id,item\n1,tea\n")
-    (bad := tmp_path / "bad").write_bytes(b"id,item\n" + (b"1," + b"x" * 1000 + b"\n") * 3000 + last)
-    done = await run(None, "-s", node.address, "produce", "t", "-f", "csv", "-i", str(good), "-i", str(bad))
+    (good := tmp_path / "good").write_bytes(first)
+    (bad := tmp_path / "bad").write_bytes(second)
+    done = await run(
+        None, "-s", node.address, "produce", "t", *flags.split(), "-i", str(good), "-i", str(bad)
+    )
     assert (done.code, done.err.count("error")) == (1, 1)
-    assert f"error: {bad}: line 3002" in done.err
+    assert f"error: {bad}: line {line} " in done.err
     assert await stored(client) == []
+
+
+async def test_a_file_and_a_pipe_stop_at_the_same_row_and_say_what_was_stored(node, client, tmp_path):
+    content = b"id\titem\n" + b"1\t%01000d\n" % 1 * 1500 + b'2\t"Low"\n'
+    (path := tmp_path / "rows").write_bytes(content)
+    for topic, words, stdin in ("file", ("-i", str(path)), b""), ("pipe", (), content):
+        await client.create_topic(topic)
+        done = await run(None, "-s", node.address, "produce", topic, "-f", "csv", *words, stdin=stdin)
+        assert (done.code, len(await stored(client, topic))) == (1, 1500)
+        assert re.search("line 1502: .*\n.*--skip-lines 1501 .*\n1,500 records .* after line 1501", done.err)
 
 
 async def test_a_pipe_stops_at_a_mistake_and_names_the_last_line_that_was_sent(node, client):

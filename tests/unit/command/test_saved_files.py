@@ -125,7 +125,7 @@ def test_json_keeps_numbers_repeated_names_and_lone_surrogates():
         ("--raw", saved("a\n"), [(None, b"\xef\xbb\xbfa\r")]),
         (r"-D \n", saved("a\n"), [(None, b"a\r")]),
         ("--key-field n", saved('{"n":1.10}\n\n'), [(b"1.10", b'{"n":1.10}')]),
-        ("-f csv --key-field n", saved('n;v\n01;"a\nb"'), [(b"01", b'{"n": "01", "v": "a\\nb"}')]),
+        ("-f csv --key-field n", saved('n;v\n01;"a\nb"'), [(b"01", b'{"n": "01", "v": "a\\r\\nb"}')]),
     ],
 )
 async def test_produce_reads_saved_files(node, client, flags, given, expected):
