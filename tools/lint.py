@@ -25,8 +25,8 @@ PACKAGES: Final = (
 )
 TASKS: Final = "proto/tasks.py"
 FEATURES: Final = "proto/features.py"
-# Only these meet a feature level below the floor.
-OLD_DATA_READERS: Final = ("node/machine/", "quorumlog/backup/")
+# Only these meet a feature level below the floor: in stored data, or at a leader of the last release.
+OLD_DATA_READERS: Final = ("node/machine/", "quorumlog/backup/", "quorumlog/client/connection/delay_rules.py")
 CONVERSIONS: Final = "node/base/conversion_budget.py"
 FORKING: Final = "quorumlog/client/base/forking.py"
 ARGUMENTS: Final = "quorumlog/client/base/arguments.py"

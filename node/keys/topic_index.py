@@ -22,7 +22,6 @@ from quorumlog.node.machine.topics import Topic
 from quorumlog.node.reading.reader import Reader
 from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.proto.deadline import Deadline
-from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.errors import Corrupt, NoSpace, StorageError
 from quorumlog.storage.keys.key_file import KeyFile, Owner
@@ -281,7 +280,7 @@ class TopicIndex:
             self.discard(self.parts)
             self._secret, self._key_id = shared.encryption.keyring.hash_secret(key_id), key_id
             self._announce(array("I", [UNREADABLE]))
-        undone_at = topic.undone_at if shared.machine.has(Feature.UNDO_HISTORY) else topic.thinned_at
+        undone_at = shared.machine.archives.undone_at(topic)
         if undone_at != self._undone_at:
             self._undone_at = undone_at
             self.discard([each for each in self.parts if each.origin.first_index < undone_at])

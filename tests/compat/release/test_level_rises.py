@@ -1,11 +1,12 @@
 """The feature level of the last release's data rises by itself, unless it is pinned."""
 
 import time
+from itertools import islice
 
 import pytest
 
 import quorumlog
-from quorumlog.client import Client
+from quorumlog.client import Client, GuardFailed, Unsupported
 from quorumlog.node.config.level_support import FILE_NAME
 from quorumlog.node.service.upgrade import CHECK_S, TRIAL_MS
 from quorumlog.proto.features import FLOOR_LEVEL
@@ -24,6 +25,12 @@ import sys, quorumlog
 with quorumlog.open(sys.argv[1]) as log:
     log.ensure_topic("t")
     print(log.append("t", b"old").offset)
+"""
+SEND_DELAYED = """
+import sys, time, quorumlog
+with quorumlog.Client(sys.argv[1]) as client:
+    print(time.time() + 20)
+    client.queue("mails", group="mailer").send(b"old", delay="20s")
 """
 
 
@@ -91,27 +98,58 @@ def test_an_upgrade_raises_a_pinned_level(tmp_path):
         assert log.upgrade() == CHECKOUT.level
 
 
-def test_a_rolling_upgrade_from_the_floor_leaves_the_level_there(start_cluster, tmp_path):
+def send_delayed(client):
+    with client.transaction() as transaction:
+        transaction.send("mails", b"new", delay="1s")
+
+
+def test_a_rolling_upgrade_from_level_7_raises_it_to_the_floor(start_cluster, tmp_path):
     old = released_build()
     cluster = unpack_cluster("0.1.0/cluster", tmp_path, start_cluster)
     switch(cluster, old, *cluster.nodes)
     servers = cluster.bootstrap_servers
     with Client(servers) as client:
-        client.create_topic("events")
+        for topic in "events", "mails", "counter":
+            client.create_topic(topic)
+        counts = [client.append("counter", b"0", b"key", if_unchanged=None)]
+
+        def check_writes(level):
+            load.wait_for_more(100)
+            counts.append(client.append("counter", b"%d" % len(counts), b"key", if_unchanged=counts[-1]))
+            with pytest.raises(GuardFailed):
+                client.append("counter", b"stale", b"key", if_unchanged=counts[-2])
+            assert client.status().feature_level == level
+
         with Load("load", servers, "events") as load:
             lead(client, "n1")
-            switch(cluster, CHECKOUT, "n3")
-            load.wait_for_more(100)
+            due_s = float(old.python("-c", SEND_DELAYED, ",".join(servers)))
+            for name in "n3", "n2":
+                switch(cluster, CHECKOUT, name)
+                check_writes(7)
             with Client(cluster["n3"].client_address, route="any") as follower:
                 records.fill(follower, "forwarded")
                 records.resume(follower, "forwarded")
-                assert follower.status().feature_level == FLOOR_LEVEL
+                assert follower.read_last("counter", b"key").offset == counts[-1].offset
+                with pytest.raises(Unsupported, match="feature level 8"):  # it would run at once
+                    send_delayed(follower)
             lead(client, "n3")
-            load.wait_for_more(100)
-            assert client.status().feature_level == FLOOR_LEVEL
+            check_writes(FLOOR_LEVEL)
+            send_delayed(client)
+            switch(cluster, CHECKOUT, "n1")
+            check_writes(FLOOR_LEVEL)
             switch(cluster, old, "n3")  # a rollback is still possible
-            load.wait_for_more(100)
+            check_writes(FLOOR_LEVEL)
+            switch(cluster, CHECKOUT, "n3")
             promised = load.finish()
+
+        ran_s = {}
+        with client.queue("mails", group="mailer", idle_ms=int(60_000 * UNIT_S)) as queue:
+            for job in islice(queue, 2):
+                ran_s[job.value] = time.time()
+                job.ack()
+        assert ran_s.keys() == {b"old", b"new"}
+        assert ran_s[b"old"] >= due_s
+        assert [int(each.value) for each in client.read_key("counter", b"key")] == [*range(len(counts))]
         records.resume(client)
         assert client.compare_replicas().equal
     check_replica(cluster.replica("n3"), "events", promised)

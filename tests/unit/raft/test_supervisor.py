@@ -52,7 +52,7 @@ async def test_the_owner_can_end_a_task_that_waits_for_its_restart(alarms):
         ("self._loop.create_task(work); ensure_future(work)", 2),
         ("service_pb2.FetchRequest.FromString(raw)", 1),
         ("facts.feature_level >= 3 or 0 < self._level.level < 4 or 0 < status.feature_level", 2),
-        ("machine.has(Feature.KAFKA) or machine.has(Feature.MOVED_KEYS)", 1),
+        ("machine.has(Feature.KAFKA) or machine.has(Feature.DATED_CURSORS)", 1),
         ("async def f():\n async with asyncio.TaskGroup() as group:\n  group.create_task(work)", 0),
     ],
 )
