@@ -385,3 +385,13 @@ async def test_a_compaction_of_level_2_can_be_undone_after_the_upgrade_and_a_red
         await until(lambda: not is_on_disk(tmp_path, b"OTHER-SECRET"))
         await log.undo_compaction("orders")
         assert await values(log) == sent
+
+
+async def test_a_read_by_key_sees_an_undone_compaction_at_level_7(tmp_path):
+    """A node is at that level while it follows a leader of the last release."""
+    with older_level(7):
+        async with quorumlog.open_async(tmp_path, settings=SETTINGS) as log:
+            sent = await compact_by_mistake(log)
+            assert len(await log.read_key("orders", b"balance")) < len(sent)
+            await log.undo_compaction("orders")
+            assert [each.value for each in await log.read_key("orders", b"balance")] == sent
