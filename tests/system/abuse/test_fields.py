@@ -78,10 +78,11 @@ def usual_fields(abused):
     added = {"topic": name, "partitions": [0], "offsets": [0], "ends": [1]}
     rights = {"roles": ["consume"], "topics": [name]}
     changes = "ConfigureTopic", "TrimTopic", "DeleteTopic", "DescribeTopic", "MeasureTopic"
-    groups = "ConfigureGroup", "DeleteGroup", "DescribeGroup", "InspectQueue", "OpenDelays", "Redrive"
+    groups = "ConfigureGroup", "DeleteGroup", "DescribeGroup", "InspectQueue", "Redrive"
     return {
         **{f"{each}Request": {"name": name} for each in changes},
         **{f"{each}Request": {"group": group} for each in groups},
+        "OpenDelaysRequest": {"group": group, "in_own_topic": True},
         "CancelJobRequest": {"group": group, "topic": name},
         **{
             f"{each}Request": {"group": group, "offsets": [offset]} for each in ("CommitOffsets", "SeekGroup")

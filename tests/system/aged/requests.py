@@ -100,7 +100,7 @@ def _fields(times_ms):
         Method.CONFIGURE_GROUP: {"group": "job-0", "settings": {"stall_ms": 60_000}},
         Method.DELETE_GROUP: {"group": "job-1"},
         Method.DESCRIBE_GROUP: {"group": "job-0"},
-        Method.OPEN_DELAYS: {"group": "queue"},
+        Method.OPEN_DELAYS: {"group": "queue", "in_own_topic": True},
         Method.CANCEL_JOB: {"group": "queue", "topic": HISTORY, "offset": 1},
         Method.REDRIVE: {"group": "queue"},
         Method.INSPECT_QUEUE: {"group": "queue"},
