@@ -113,7 +113,8 @@ segment is active; a sealed one ends with its last frame.
       raft index  of the entry that holds the body
       flags       1 the body lists its offsets, because records were removed (only in an archive);
                   8 the body is encrypted: key id u32, nonce 12 B, AES-256-GCM of body and crc, tag 16 B;
-                  4 the marker of a Kafka transaction, with span 1, count 0 and no body (never in an archive)
+                  4 the marker of a Kafka transaction, with span 1, count 0 and no body (never in an archive);
+                  16 a private job, which only its queue reads
 
 <base>.state: header (40 bytes), then the snapshot, which is opaque to storage.
 
