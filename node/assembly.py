@@ -135,13 +135,26 @@ async def make_consensus(
             directory.path,
             unnoticed,
         )
+    raft_config = raft_config_of(config, directory, client_address, certificates, has_peers=fatal is None)
+    return Consensus(raft_config, log, machine, hard_state, fatal=fatal)
+
+
+def raft_config_of(
+    config: Config,
+    directory: NodeDirectory,
+    client_address: Address,
+    certificates: Certificates | None,
+    *,
+    has_peers: bool,
+) -> RaftConfig:
+    """Return the settings of this node's consensus."""
     sizes = config.limits.sizes
-    raft_config = RaftConfig(
+    return RaftConfig(
         node_id=config.node_id,
         members={node_id: str(address) for node_id, address in config.members.items()},
         cluster_id=config.cluster_id,
         directory_id=directory.directory_id,
-        listen=str(config.peer.listen) if fatal is None else "",
+        listen=str(config.peer.listen) if has_peers else "",
         listeners={"client": str(client_address), "run": secrets.token_hex(8), **_listeners(config)},
         election_timeout_s_min=config.raft.election_timeout_s_min,
         election_timeout_s_max=config.raft.election_timeout_s_max,
@@ -154,7 +167,6 @@ async def make_consensus(
         in_flight_bytes=sizes.raft_in_flight,
         recent_bytes=sizes.raft_recent,
     )
-    return Consensus(raft_config, log, machine, hard_state, fatal=fatal)
 
 
 async def _load_keys(config: Config) -> Keyring:

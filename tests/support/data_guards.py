@@ -30,13 +30,14 @@ DATA_GUARDS = {
     "explore/simulation": "*",
     "explore/promises": "*",
     "explore/workers": "*",
+    "simulated": "*",
     "compat/golden": "*",
     "compat/release": "upgrade",
     "cluster/chaos": "*",
     "cluster/compose": "compose_guide",
     "cluster/kafka": "exactly_once restore*",
     "cluster/nodes": (
-        "*director* backup clocks cop* crashes damage disk_faults encryption identity majority membership "
+        "*director* backup clocks cop* crashes damage disk_faults encryption identity membership "
         "restarts restore_choices retention transfer wipes"
     ),
     "cluster/records": "exit_code",

@@ -176,7 +176,7 @@ def _always() -> Iterator[Step]:
     yield _smoke("lowest-grpcio", "lowest-versions", ".venv-lowest")
     yield _pytest("compat", "compat", "slow", "history", *_COMPILER, workers="3", by="worksteal")
     # The longest tests are in explore. At the end, they would leave a core idle.
-    yield _pytest("unit", "explore unit", "slow", *_COMPILER, workers="3", by="worksteal")
+    yield _pytest("unit", "explore simulated unit", "slow", *_COMPILER, workers="3", by="worksteal")
     yield _cluster("cluster", "slow")
     yield _chaos("chaos", "slow")
     suites = " ".join(f"system/{suite}" for suite in _IN_GATE)

@@ -50,23 +50,6 @@ def followers_of(cluster):
     return set(cluster.node_ids) - {cluster.wait_leader()}
 
 
-@pytest.mark.parametrize(("fast_wire", "group"), [(True, None), (False, "billing")])
-@pytest.mark.long
-def test_an_idle_reader_leaves_each_node_that_becomes_the_leader(cluster, fast_wire, group):
-    topic = cluster.topic()
-    admin = cluster.client()
-    alias = cluster.address(cluster.wait_leader()).replace("127.0.0.1", "localhost")
-    with Client(alias, fast_wire=fast_wire) as client, admin.producer() as producer:
-        consumer = client.consumer(topic, from_node="follower", group=group)
-        producer.send(topic, b"first")
-        assert consumer.getone().offset == 0
-        for offset in (1, 2):
-            admin.transfer_leadership(wait_for_reader(cluster, followers_of(cluster)))
-            wait_for_reader(cluster, followers_of(cluster))
-            producer.send(topic, b"next")
-            assert consumer.getone().offset == offset
-
-
 @pytest.mark.parametrize("fast_wire", [True, False])
 async def test_a_busy_reader_that_moves_gets_each_record_once(cluster, fast_wire):
     topic = cluster.topic()
@@ -85,26 +68,6 @@ async def test_a_busy_reader_that_moves_gets_each_record_once(cluster, fast_wire
         last = await producer.send(topic, b"after")
         for offset in range(last.offset + 1):
             assert (await consumer.getone()).offset == offset
-
-
-@pytest.mark.long
-def test_the_leader_serves_only_until_there_is_a_follower(cluster):
-    topic = cluster.topic()
-    leader = cluster.wait_leader()
-    others = sorted(followers_of(cluster))
-    with cluster.client() as client, client.producer() as producer:
-        consumer = client.consumer(topic, from_node="follower")
-        producer.send(topic, b"three nodes")
-        assert consumer.getone().offset == 0
-        for each in others:
-            cluster.remove(each)
-        producer.send(topic, b"one node")
-        assert consumer.getone().offset == 1
-        wait_for_reader(cluster, {leader})
-        cluster.rejoin(others[0])
-        wait_for_reader(cluster, {others[0]})
-        producer.send(topic, b"two nodes")
-        assert consumer.getone().offset == 2
 
 
 @pytest.mark.long

@@ -60,25 +60,6 @@ async def test_each_replica_sends_only_the_requested_records(nodes, fast_wire):
         assert [each.offset for each in page] == [*range(1, 14_001)]
 
 
-def test_a_lagging_follower_obeys_the_consistency(nodes, follower_id):
-    topic, writer = nodes.topic(), nodes.client()
-    old = writer.append(topic, b"old")
-    with Client(nodes.servers, request_timeout_ms=700) as reader:
-        reader.read(topic, 0, from_node=follower_id, after=old)
-        nodes.isolate(follower_id)
-        new = writer.append(topic, b"new")
-        for options in ({"after": new}, {"consistency": "linearizable", "after": old}):
-            with pytest.raises(quorumlog.Unavailable):
-                reader.read(topic, new.offset, from_node=follower_id, **options)
-    with Client(nodes.servers) as reader:
-        assert reader.read(topic, 0, from_node=follower_id).value == b"old"
-        with pytest.raises(quorumlog.RecordNotYetReadable):
-            reader.read(topic, new.offset, from_node=follower_id)
-        assert reader.read(topic, new.offset, consistency="linearizable").value == b"new"
-        # That read has advanced the session, which "committed" ignores.
-        assert reader.read_many(topic, 0, 5, from_node=follower_id, consistency="committed").next_offset == 1
-
-
 @pytest.mark.parametrize("fault", ["kill", "pause"])
 def test_appends_and_reads_fail_over(nodes, fault):
     topic, client = nodes.topic(), nodes.client()
@@ -129,20 +110,6 @@ def test_kafka_records_and_transactions(nodes):
             assert client.read_many(topic, offset, 5) == quorumlog.RecordPage([], offset, 2_002)
         good.commit()
     assert client.read(topic, 2_002).value == b"open"
-
-
-def test_a_quota_refuses_reads(nodes, follower_id):
-    topic, client = nodes.topic(), nodes.client()
-    written = client.append(topic, bytes(100_000))
-    client.set_quota("*", consume_bytes_per_s=100)
-    try:
-        nodes.wait_caught_up()
-        with Client(nodes.servers, request_timeout_ms=2_000) as reader:
-            reader.read(topic, 0, from_node=follower_id, after=written)
-            with pytest.raises(quorumlog.Busy):
-                reader.read(topic, 0, from_node=follower_id)
-    finally:
-        client.set_quota("*")
 
 
 FORKING = """

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Container, Coroutine
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, Final
 
@@ -25,7 +25,7 @@ from quorumlog.node.peers.channels import ChannelLease
 from quorumlog.node.requests.call import ANYONE, Handler, without_margin
 from quorumlog.node.requests.outcomes import Writes
 from quorumlog.node.requests.refusal_table import failure_for, refused_for
-from quorumlog.proto.methods import Method
+from quorumlog.proto.methods import BY_PATH, Method
 from tests.explore.simulation.loop import SimulatedLoop
 
 if TYPE_CHECKING:
@@ -42,6 +42,11 @@ ACCEPTED: Final = b"accepted"  # no response: a node takes a stream
 
 
 METHODS: Final = {method.label: method for method in Method}
+
+
+def label_of(path: str) -> str:
+    """Return the name of a gRPC method within the simulation. The services Log and Records share names."""
+    return BY_PATH[path].label if path in BY_PATH else path.rpartition("/")[2]
 
 
 class SimulatedCall:
@@ -127,14 +132,14 @@ class OpenCall:
         self.decided = asyncio.Event()  # the client knows whether the node takes the stream
         self.is_accepted = False
         self._calls = calls
-        self._origin = origin  # a node's name; empty: a client's call
+        self._origin = origin  # the name of a node, or of an observer; empty: a program's call
         self._loop = loop
         self._method = method
         self._context = SimulatedCall(self, timeout_s, no_forward=no_forward)
         self._severed = False
         self._task: asyncio.Task[None] | None = None
         self._last_request = self._last_answer = 0.0
-        self._is_stream = method == "Pipeline" or METHODS[method].is_stream
+        self._is_stream = method == "Pipeline" or (method in METHODS and METHODS[method].is_stream)
         self._to_node(self._begin, raw)
 
     @property
@@ -174,7 +179,7 @@ class OpenCall:
     def _handler(self, process) -> Handler:
         if self._method == "Pipeline":
             return lambda _, stream: process.pipelines.serve(stream, None)
-        return process.services.runner.handlers[METHODS[self._method]]
+        return process.handler(self._method)
 
     async def _serve(self, handler: Handler, raw: bytes) -> None:
         answer: bytes | QuorumlogError | None
@@ -204,7 +209,7 @@ class OpenCall:
 
     def _to_node(self, step: Callable[..., None], *args: Any) -> None:
         calls = self._calls
-        arrival = max(self.now + calls.delay(), self._last_request)
+        arrival = max(self.now + self._delay(*args), self._last_request)
         self._last_request = arrival
         calls.cluster.events.at(arrival, None, self._at_node, step, args)
 
@@ -216,7 +221,7 @@ class OpenCall:
         if not node.powered:
             self.sever()
             return
-        if self.life != node.life or not node.running:
+        if self.life != node.life or not node.running or self._is_in(self._calls.resetting):
             self._to_client((_refused(node), None))
             return
         if step == self._begin:
@@ -224,11 +229,11 @@ class OpenCall:
         self._calls.cluster.events.at(self.now, node.loop, step, *args)
 
     def _to_client(self, answer: Answer) -> None:
-        if self.node.name in self._calls.muted:
+        if self.node.name in self._calls.muted or self._is_in(self._calls.unheard):
             self.sever()
         if self._is_severed():
             return
-        arrival = max(self.now + self._calls.delay(), self._last_answer)
+        arrival = max(self.now + self._delay(answer[0]), self._last_answer)
         self._last_answer = arrival
         self._calls.cluster.events.at(arrival, self._loop, self._at_client, answer)
 
@@ -240,6 +245,17 @@ class OpenCall:
             self.decided.set()
             self.ended = not self._is_stream or not isinstance(answer[0], bytes)
             self.arrived.put_nowait(answer)
+
+    def _is_in(self, names: Container[str]) -> bool:
+        """Does a fault between programs and these nodes apply to this call?"""
+        return not self._origin and self.node.name in names
+
+    def _delay(self, message: object = None) -> float:
+        delay_s = self._calls.delay()
+        if self._is_in(self._calls.slow):
+            more_s, bytes_per_s = self._calls.slow[self.node.name]
+            delay_s += more_s + (len(message) / bytes_per_s if isinstance(message, bytes) else 0)
+        return delay_s
 
     def _is_severed(self) -> bool:
         """Is the line cut, or was it? Lost messages leave a gap, so nothing may come after it."""
@@ -337,11 +353,15 @@ class Channel:
 
         return call
 
+    def unary_stream(self, method: str) -> Callable[..., Relaying]:
+        def call(raw: bytes, timeout: float | None = None, metadata: object = None) -> Relaying:
+            return Relaying(self._begin(method, raw, timeout))
+
+        return call
+
     def _begin(self, method: str, raw: bytes, timeout_s: float | None) -> OpenCall:
-        name = method.rpartition("/")[2]
-        return self._calls.begin(
-            self._loop, self._address, name, raw, timeout_s, no_forward=True, origin=self._loop.node.name
-        )
+        origin = self._loop.node.name
+        return self._calls.begin(self._loop, self._address, label_of(method), raw, timeout_s, origin=origin)
 
 
 class Channels:
@@ -380,6 +400,9 @@ class Channels:
         channel: Any = await self.ready(address, timeout_s)
         return ChannelLease(channel, self._lent) if channel is not None else None
 
+    async def close(self) -> None:
+        """See node.channels."""
+
 
 def rpc_error(open_call: OpenCall, error: QuorumlogError) -> grpc.aio.AioRpcError:
     """What grpc.aio raises for a call that ended so."""
@@ -401,13 +424,25 @@ class Calls:
         self.cluster = cluster
         self.cut: set[str] = set()  # nodes that clients do not reach
         self.muted: set[str] = set()  # nodes whose responses are lost, each with its connection
+        # Further faults between programs and nodes, which spare the calls between nodes:
+        self.resetting: set[str] = set()  # nodes that refuse their connections
+        self.unheard: set[str] = set()  # nodes whose responses are lost
+        self.slow: dict[str, tuple[float, float]] = {}  # by node: more seconds, and bytes per second
         self._open: dict[str, list[OpenCall]] = {name: [] for name in cluster.names}
+
+    def heal(self) -> None:
+        for faults in (self.cut, self.muted, self.resetting, self.unheard, self.slow):
+            faults.clear()
 
     def delay(self) -> float:
         return self.cluster.draw(self.cluster.conditions.network_delay)
 
     def open_at(self, node: Node) -> list[OpenCall]:
         return self._open.setdefault(node.name, [])
+
+    def of_programs_at(self, node: Node) -> list[OpenCall]:
+        """Return the open native calls of programs, without those of other nodes."""
+        return [each for each in self.open_at(node) if isinstance(each, OpenCall) and not each._origin]
 
     def begin(
         self,
@@ -433,9 +468,10 @@ class Calls:
         timeout_s: float,
         *,
         no_forward: bool = True,
+        origin: str = "",
     ) -> tuple[bytes, tuple[str, str] | None]:
         """Call once; return the answer and who leads. Raises QuorumlogError (too late: OutcomeUnknown)."""
-        call = self.begin(loop, address, method, raw, timeout_s, no_forward=no_forward)
+        call = self.begin(loop, address, method, raw, timeout_s, no_forward=no_forward, origin=origin)
         try:
             async with asyncio.timeout(timeout_s):
                 answer, leader = await call.arrived.get()

@@ -37,6 +37,9 @@ class Cluster:
     - The first violation ends the run: `run` raises it.
     """
 
+    history_class = History
+    checks_lateness = True
+
     def __init__(
         self,
         count: int = 3,
@@ -72,10 +75,11 @@ class Cluster:
         self.nodes: dict[str, Node] = {}
         self.network = Network(self)
         self.network.trace_messages = traced
-        self.history = History(self)
+        self.history = self.history_class(self)
         self.true_time = TrueTime(self)
         self.calls = Calls(self)
-        Lateness(self).start()
+        if self.checks_lateness:
+            Lateness(self).start()
         for name in self.names:
             self.nodes[name] = self.make_node(name)
         stage.clusters.append(self)
@@ -208,8 +212,7 @@ class Cluster:
         self.network.unblock(list(self.blocked))
         self.network.slow.clear()
         self.network.lag.clear()
-        self.calls.cut.clear()
-        self.calls.muted.clear()
+        self.calls.heal()
 
 
 def role_of(node: Node) -> int:

@@ -62,6 +62,7 @@ class Events:
 
     def __init__(self) -> None:
         self.now = 1000.0
+        self.epoch_s = 0.0  # what a correct wall clock shows when `now` is 0
         self.count = 0
         self.digest = 0
         self._queue: list[tuple[float, int, Owner | None, Handle]] = []
@@ -92,12 +93,21 @@ class Events:
         """After stop: it was nothing."""
         self._stopped = False
 
-    def run_until(self, moment: float) -> None:
+    def resume(self, owner: Owner) -> None:
+        """End the owner's pause now."""
+        owner.paused_until = self.now
+        if owner.backlog:
+            self.at(self.now, None, self._wake, owner)
+
+    def run_until(self, moment: float, is_over: Callable[[], bool] = bool) -> None:
+        """Run the events up to a moment, or until `is_over()` holds after one of them."""
         queue, before = self._queue, Running.events
         Running.events = self
         try:
             while queue and queue[0][0] <= moment and not self._stopped:
                 self._one(*heapq.heappop(queue))
+                if is_over():
+                    return
         finally:
             Running.events = before
             set_running(None)

@@ -51,8 +51,7 @@ class KafkaClients:
             self._cluster.tell(f"kafka: {event}")
 
     async def _dial(self, name: str):
-        socket = _Socket(self._cluster, self._cluster.nodes[name])
-        return socket.reader, socket
+        return dial(self._cluster.nodes[name])
 
     async def _work(self) -> None:
         clients, client = self._clients, self._program.client
@@ -94,6 +93,12 @@ class KafkaClients:
         if not task.done():
             cluster.history.fail("Kafka: a consumer does not reach the end, or does not get all partitions")
         cluster.run(0.0)
+
+
+def dial(node):
+    """Return the streams of a new connection to a node's Kafka listener."""
+    socket = _Socket(node.cluster, node)
+    return socket.reader, socket
 
 
 def _listener(config, raft_group, services, statuses) -> KafkaListener:

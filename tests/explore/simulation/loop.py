@@ -16,6 +16,8 @@ from typing import Any
 from quorumlog.raft.loop_guard import blocking_allowed
 from tests.explore.simulation.events import Events, Handle, get_running, set_running
 
+_CLEANUPS_MAX = 5  # nested `finally` blocks that await; each interrupts the closing of its coroutine
+
 
 class SimulatedLoop(asyncio.AbstractEventLoop):
     """The loop of one process, and the owner of its events.
@@ -36,6 +38,9 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
     def time(self) -> float:
         return self._queue.now
 
+    def wall_time(self) -> float:
+        return self._queue.epoch_s + self._queue.now
+
     def get_debug(self) -> bool:
         return False
 
@@ -46,6 +51,8 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         return self.dead
 
     def call_soon(self, callback: Callable[..., object], *args: Any, context: Any = None) -> Any:
+        if context is not None:  # each task has its own context variables
+            return self._queue.at(self._queue.now, self, context.run, callback, *args)
         return self._queue.at(self._queue.now, self, callback, *args)
 
     call_soon_threadsafe = call_soon
@@ -67,7 +74,7 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         return asyncio.Future(loop=self)
 
     def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
-        task: asyncio.Task[Any] = asyncio.Task(coro, loop=self)
+        task: asyncio.Task[Any] = asyncio.Task(coro, loop=self, **options)
         self._tasks[task] = None
         task.add_done_callback(self._forget)
         return task
@@ -123,8 +130,10 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
                 task._log_destroy_pending = False  # type: ignore[attr-defined]
                 coroutine = task.get_coro()
                 assert coroutine is not None
-                with suppress(RuntimeError, ValueError):  # what runs now dies with this event
-                    coroutine.close()
+                for _ in range(_CLEANUPS_MAX):
+                    # What runs now raises ValueError, and dies with this event.
+                    with suppress(RuntimeError, ValueError, BaseExceptionGroup):
+                        coroutine.close()
 
     def _forget(self, task: asyncio.Task[Any]) -> None:
         self._tasks.pop(task, None)

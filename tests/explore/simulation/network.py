@@ -234,6 +234,10 @@ class NodeLoop(SimulatedLoop):
     ) -> Any:
         return await self.network.connect(self, self.node.name, str(host), protocol_factory)
 
+    async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
+        """Every name resolves."""
+        return []
+
 
 class Network:
     """All connections, and the faults of the lines."""

@@ -15,7 +15,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
 
-from quorumlog.node.config.data_directory import DirectoryRefused, open_directory
+from quorumlog.node.config.data_directory import DirectoryRefused, NodeDirectory, open_directory
 from quorumlog.node.config.node_config import Limits
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.feature_level import NEWEST_LEVEL, FeatureLevel, UnknownEntry
@@ -25,6 +25,7 @@ from quorumlog.node.peers.pipeline_server import PipelineServer
 from quorumlog.node.peers.router import Router
 from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.call import Handler
 from quorumlog.node.service.services import Services
 from quorumlog.proto.features import FLOOR_LEVEL
 from quorumlog.raft.base.errors import (
@@ -44,7 +45,7 @@ from quorumlog.storage.errors import Corrupt, NoSpace, SyncFailed
 from quorumlog.storage.format.frame import Frame
 from quorumlog.storage.log import Log, LogIdentity
 from quorumlog.storage.offset_index_set import OffsetIndexSet
-from tests.explore.simulation.api import Channels
+from tests.explore.simulation.api import METHODS, Channels
 from tests.explore.simulation.network import PORT, NodeLoop, ProcessExit
 from tests.support.simulated_disk import PowerCut, SimulatedDisk
 
@@ -119,34 +120,43 @@ class Process:
         self.kafka: Any = None
         directory = open_directory(DATA, node.name, "simulated", node.disk, node.draw_directory_id)
         node.directory_id = directory.directory_id
-        identity = directory.log_identity(IDENTITY.cluster_id)
+        raft_config = self._raft_config(node, directory)
+        identity = directory.log_identity(raft_config.cluster_id)
         options, create = node.cluster.log_options, not directory.is_complete
         self.log = node.cluster.log_class.open(directory.group, identity, node.disk, options, create=create)
         self.machine = node.make_machine(self.log)
         make, draw = partial(ObservedHardState, node), node.cluster.random.randbytes
         hard_state = directory.open_hard_state(self.log, make, draw)
-        self.consensus = Consensus(
-            RaftConfig(
-                node_id=node.name,
-                members=node.members or {name: f"{name}:{PORT}" for name in node.cluster.names},
-                cluster_id=IDENTITY.cluster_id,
-                directory_id=node.directory_id,
-                listen=f"{node.name}:{PORT}",
-                listeners={"client": f"{node.name}:{CLIENT_PORT}"},
-                replay_bytes=(node.retention or node.cluster.retention).replay_bytes,
-                **{"election_timeout_s_max": ELECTION_TIMEOUT_S_MAX, **node.settings},
-            ),
-            self.log,
-            self.machine,
-            hard_state,
-            fatal=node.exits,
-        )
+        self.consensus = Consensus(raft_config, self.log, self.machine, hard_state, fatal=node.exits)
         transport = self.consensus._transport  # tests change the members from outside the loop's events
         transport.set_peers = loop.running()(transport.set_peers)
         self.consensus.supervisor.report = lambda _duty, error: node.cluster.fail_with(node, error)
         self.consensus.on_role.append(node.on_role)
         if isinstance(self.machine, LogMachine):
             self._serve(node.cluster)
+
+    def _raft_config(self, node: Node, directory: NodeDirectory) -> RaftConfig:
+        return RaftConfig(
+            node_id=node.name,
+            members=node.members or {name: f"{name}:{PORT}" for name in node.cluster.names},
+            cluster_id=IDENTITY.cluster_id,
+            directory_id=directory.directory_id,
+            listen=f"{node.name}:{PORT}",
+            listeners={"client": f"{node.name}:{CLIENT_PORT}"},
+            replay_bytes=(node.retention or node.cluster.retention).replay_bytes,
+            **{"election_timeout_s_max": ELECTION_TIMEOUT_S_MAX, **node.settings},
+        )
+
+    def handler(self, label: str) -> Handler:
+        """Return what serves the calls of a method."""
+        return self.services.runner.handlers[METHODS[label]]
+
+    async def stop(self) -> None:
+        self.pipelines.drain()
+        self.readiness.stop()
+        self.services.stop()
+        self.router.stop()
+        await self.consensus.stop()
 
     async def start(self) -> None:
         await self.consensus.start()
@@ -191,6 +201,8 @@ class Process:
 class Node:
     """See the module. The data directory outlives processes; `life` counts them."""
 
+    process_class: type[Process] = Process
+
     def __init__(self, cluster: Cluster, name: str) -> None:
         self.cluster = cluster
         self.name = name
@@ -202,6 +214,7 @@ class Node:
         self.process: Process | None = None
         self.powered = True
         self.disk_delay: tuple[float, float] | None = None
+        self.hung_work: list[Callable[[], object]] | None = None  # of Raft's threads, while its disk hangs
         self.exit_code: int | None = None
         self.is_stopping = False  # its process was asked to end
         self.allowed_exits: set[int] = set()  # the faults of its disk are a reason for these
@@ -255,7 +268,7 @@ class Node:
         return self.directory_id
 
     def wall_clock_ns(self) -> int:
-        return int((self.cluster.events.now + self.wall_offset_s) * 1e9)
+        return int((self.loop.wall_time() + self.wall_offset_s) * 1e9)
 
     # Living
 
@@ -273,7 +286,7 @@ class Node:
             self.images = [*self.images[-IMAGES:], self.disk.copy()]
         try:
             with self.loop.running():
-                self.process = Process(self, self.loop)
+                self.process = self.process_class(self, self.loop)
         except (Corrupt, CorruptHardState, DirectoryRefused) as error:
             return self._refused(EXIT_DAMAGED, error)
         except UnknownEntry as error:
@@ -349,11 +362,7 @@ class Node:
         self.loop.spawn(self._stop(self.process))
 
     async def _stop(self, process: Process) -> None:
-        process.pipelines.drain()
-        process.readiness.stop()
-        process.services.stop()
-        process.router.stop()
-        await process.consensus.stop()
+        await process.stop()
         if self.process is process:
             self.cluster.trace(f"{self.name}: has stopped")
             self._exiting = (0, "stopped")

@@ -90,9 +90,9 @@ def time_ns() -> int:
     if isinstance(loop, NodeLoop):
         return loop.node.wall_clock_ns()
     if isinstance(loop, SimulatedLoop):  # a client's
-        return int(loop.time() * 1e9)
+        return int(loop.wall_time() * 1e9)
     if loop is None and stage.cluster is not None:
-        return int(stage.cluster.events.now * 1e9)
+        return int((stage.cluster.events.epoch_s + stage.cluster.events.now) * 1e9)
     return time.time_ns()
 
 
@@ -128,6 +128,9 @@ class Worker:
         if self._is_stopped:
             return
         node, now = self._loop.node, self._loop.time()
+        if node.hung_work is not None:
+            node.hung_work.append(partial(self._loop.call_soon, self.submit, work, done))
+            return
         start = max(self._free_at, now)
         self._free_at = end = start + node.cluster.draw(node.disk_delay or node.cluster.conditions.disk_delay)
         effect = end if node.cluster.random.random() < 0.5 else node.cluster.random.uniform(start, end)

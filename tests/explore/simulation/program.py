@@ -19,7 +19,8 @@ from quorumlog.client.grpc.methods import CALLS, STREAMS
 from quorumlog.client.producer.options import ProducerOptions
 from quorumlog.client.producer.producer import AsyncProducer
 from quorumlog.proto import service_pb2
-from tests.explore.simulation.api import OpenCall
+from tests.explore.simulation.api import OpenCall, label_of
+from tests.explore.simulation.events import get_running
 from tests.explore.simulation.loop import SimulatedLoop
 
 if TYPE_CHECKING:
@@ -73,11 +74,11 @@ class SimulatedStream(ProduceStream):
 
 
 class SimulatedLink(Link):
-    """See client.connection.link.Link."""
+    """See client.connection.link.Link. With an `origin`, the faults between programs and nodes spare it."""
 
-    def __init__(self, cluster: Cluster, loop: SimulatedLoop) -> None:
+    def __init__(self, cluster: Cluster, origin: str = "") -> None:
         self._cluster = cluster
-        self._loop = loop
+        self._origin = origin
 
     def expect_cluster(self, name: str | None, cluster_id: bytes) -> None:
         """See Link: there is one cluster."""
@@ -85,11 +86,15 @@ class SimulatedLink(Link):
     async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
         """See Link."""
         path, decode = CALLS[request.DESCRIPTOR.full_name]
-        raw, method = request.SerializeToString(), path.rpartition("/")[2]
-        calls = self._cluster.calls
         try:
-            answer, leader = await calls.unary(
-                self._loop, target.address, method, raw, timeout_s, no_forward=target.no_forward
+            answer, leader = await self._cluster.calls.unary(
+                get_running(),
+                target.address,
+                label_of(path),
+                request.SerializeToString(),
+                timeout_s,
+                no_forward=target.no_forward,
+                origin=self._origin,
             )
         except errors.OutcomeUnknown as error:
             if error.answered:
@@ -100,7 +105,7 @@ class SimulatedLink(Link):
     def open_consume(self, target: Target, request: Message) -> SimulatedStream:
         """See Link."""
         path, decode = STREAMS[request.DESCRIPTOR.full_name]
-        return self._open(target, path.rpartition("/")[2], request.SerializeToString(), decode)
+        return self._open(target, label_of(path), request.SerializeToString(), decode)
 
     def open_produce(self, target: Target) -> SimulatedStream:
         """See Link."""
@@ -117,8 +122,9 @@ class SimulatedLink(Link):
     def _open(
         self, target: Target, method: str, raw: bytes, decode: Callable[[bytes], Any]
     ) -> SimulatedStream:
-        calls = self._cluster.calls
-        call = calls.begin(self._loop, target.address, method, raw, no_forward=target.no_forward)
+        call = self._cluster.calls.begin(
+            get_running(), target.address, method, raw, no_forward=target.no_forward, origin=self._origin
+        )
         return SimulatedStream(call, decode)
 
     async def close(self) -> None:
@@ -141,9 +147,9 @@ class SimulatedClient(AsyncClient):
 
     _shared_producer = cached_property(lambda self: SimulatedProducer(self._connection, ProducerOptions()))
 
-    def __init__(self, cluster: Cluster, loop: SimulatedLoop, addresses: list[str]) -> None:
+    def __init__(self, cluster: Cluster, addresses: list[str]) -> None:
         options = ConnectionOptions(addresses, attempt_timeout_ms=ATTEMPT_TIMEOUT_MS)
-        self._connection = Connection(options, SimulatedLink(cluster, loop))
+        self._connection = Connection(options, SimulatedLink(cluster))
 
 
 class Program:
@@ -157,5 +163,5 @@ class Program:
         self.random = random.Random(cluster.random.random())
         addresses = [f"{node}:9650" for node in cluster.names]
         self.random.shuffle(addresses)
-        self.client = SimulatedClient(cluster, self.loop, addresses)
+        self.client = SimulatedClient(cluster, addresses)
         self.client._connection.nodes_age_s = 3.0  # members are replaced within seconds here

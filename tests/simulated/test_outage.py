@@ -8,16 +8,16 @@ from prometheus_client import CollectorRegistry
 from quorumlog.client import Client, TopicPartition
 from quorumlog.client.base import errors
 from quorumlog.client.metrics import prometheus
-from quorumlog.testing.cluster import LocalCluster
-from tests.support.waiting import UNIT_S, eventually
+from tests.support.waiting import eventually
 
+pytestmark = [pytest.mark.slow, pytest.mark.simulated(count=1)]
 PARTITIONS = 64
 
 
 def read_one_of_each(consumer, partitions):
     records = []
     while len(records) < len(partitions):
-        more = consumer.getmany(int(20_000 * UNIT_S))
+        more = consumer.getmany(20_000)
         assert more
         records += more
     assert sorted(each.partition for each in records) == list(partitions)
@@ -29,22 +29,10 @@ def write_one_to_each(client, topic):
             producer.submit(topic, b"value", partition=partition)
 
 
-@pytest.fixture(scope="module")
-def _node(tmp_path_factory):
-    with LocalCluster(tmp_path_factory.mktemp("outage"), 1) as cluster:
-        yield cluster
-
-
 @pytest.fixture
-def node(_node):
-    yield _node
-    _node.reset()
-
-
-@pytest.fixture
-def client_named(node):
+def client_named(cluster):
     with ExitStack() as stack:
-        yield lambda name: stack.enter_context(Client(node.servers, client_id=name))
+        yield lambda name: stack.enter_context(Client(cluster.servers, client_id=name))
 
 
 @pytest.fixture
@@ -61,11 +49,10 @@ def retries():
         yield count
 
 
-@pytest.mark.long
-def test_many_partitions_retry_about_as_often_as_one_and_all_resume(node, client_named, retries):
+def test_many_partitions_retry_about_as_often_as_one_and_all_resume(cluster, client_named, retries):
     """The retries of a consumer of one partition serve as the clock."""
-    topic = node.topic(partitions=PARTITIONS)
-    write_one_to_each(node.client(), topic)
+    topic = cluster.topic(partitions=PARTITIONS)
+    write_one_to_each(cluster.client(), topic)
     kinds = {"any": {}, "leader": {"from_node": "leader"}, "group": {"group": topic}}
     consumers = {name: client_named(name).consumer(topic, **kinds[name]) for name in kinds}
     single = client_named("single").consumer(topic, partitions=[0])
@@ -74,31 +61,31 @@ def test_many_partitions_retry_about_as_often_as_one_and_all_resume(node, client
         read_one_of_each(consumer, range(PARTITIONS))
     consumers["group"].commit()
 
-    node.kill("n1")
+    cluster.kill("n1")
     eventually(lambda: retries("single") >= 20, "the single partition retries")
     counts = {name: retries(name) for name in kinds}
     assert max(counts.values()) < 2 * PARTITIONS + 4 * retries("single"), counts
 
     consumers["any"].assign([TopicPartition(topic, 7)])  # stops the others while they wait
-    node.start("n1")
-    write_one_to_each(node.client(), topic)
+    cluster.start("n1")
+    write_one_to_each(cluster.client(), topic)
     read_one_of_each(consumers["any"], [7])
     read_one_of_each(consumers["leader"], range(PARTITIONS))
     read_one_of_each(consumers["group"], range(PARTITIONS))
+    consumers["group"].commit()
 
 
-@pytest.mark.long
-def test_waiting_ends_with_the_request_timeout_and_later_reads_resume(node):
-    topic = node.topic(partitions=PARTITIONS)
-    write_one_to_each(node.client(), topic)
-    with Client(node.servers, request_timeout_ms=int(2000 * UNIT_S)) as client:
+def test_waiting_ends_with_the_request_timeout_and_later_reads_resume(cluster):
+    topic = cluster.topic(partitions=PARTITIONS)
+    write_one_to_each(cluster.client(), topic)
+    with Client(cluster.servers, request_timeout_ms=2000) as client:
         consumer = client.consumer(topic)
         read_one_of_each(consumer, range(PARTITIONS))
-        node.kill("n1")
+        cluster.kill("n1")
         with pytest.raises(errors.Unavailable):
             consumer.getone()
-        node.start("n1")
-        write_one_to_each(node.client(), topic)
+        cluster.start("n1")
+        write_one_to_each(cluster.client(), topic)
         partitions = []
 
         def has_resumed():

@@ -3,13 +3,13 @@
 import pytest
 
 from quorumlog.client import Client
-from quorumlog.testing.cluster import LocalCluster
 from tests.support.waiting import eventually
 
 
 @pytest.mark.slow
-def test_a_follower_asks_the_leader_and_responds_without_one(tmp_path):
-    with LocalCluster(tmp_path, 2) as cluster, cluster.client() as client:
+@pytest.mark.simulated(count=2)
+def test_a_follower_asks_the_leader_and_responds_without_one(cluster):
+    with cluster.client() as client:
         client.create_topic("mails")
         with client.queue("mails", group="q") as queue:
             queue.send(b"fails")

@@ -10,6 +10,7 @@ import pytest
 from quorumlog.client import GuardFailed, OutcomeUnknown, ProducerRecord, Unavailable
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
 SHARED, OWN = b"shared", b"own"
 
 
@@ -54,9 +55,9 @@ class Race:
 
 
 @pytest.mark.parametrize("fault", ["kill", "isolate", "transfer"])
-async def test_racing_conditional_appends_lose_no_update_through_failovers(nodes, fault):
-    race = Race(await asyncio.to_thread(nodes.topic, partitions=2))
-    async with nodes.async_client() as first, nodes.async_client() as second:
+async def test_racing_conditional_appends_lose_no_update_through_failovers(cluster, fault):
+    race = Race(cluster.topic(partitions=2))
+    async with cluster.async_client() as first, cluster.async_client() as second:
         async with asyncio.TaskGroup() as tasks:
             for client, key in (first, SHARED), (first, SHARED), (second, SHARED), (second, OWN):
                 tasks.create_task(race.update(client, key))
@@ -67,9 +68,9 @@ async def test_racing_conditional_appends_lose_no_update_through_failovers(nodes
                 if fault == "transfer":
                     await first.transfer_leadership()
                 else:
-                    await asyncio.to_thread(getattr(nodes, fault), await nodes.leader())
+                    getattr(cluster, fault)(await cluster.leader())
                 await race.progress(SHARED, OWN, 0, 500, by=5)
-                await asyncio.to_thread(nodes.start if fault == "kill" else nodes.heal)
+                (cluster.start if fault == "kill" else cluster.heal)()
             race.is_over = True
         async with first.consumer(race.topic, end="latest", consistency="linearizable") as consumer:
             records = [each async for each in consumer if each.key in (SHARED, OWN)]
