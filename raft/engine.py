@@ -250,7 +250,8 @@ class Engine(SyncObj):  # type: ignore[misc]
                 dynamicMembershipChange=False,
                 raftMinTimeout=config.election_timeout_s_min,
                 raftMaxTimeout=config.election_timeout_s_max,
-                appendEntriesPeriod=config.heartbeat_s,
+                # The library asserts that three periods fit into a timeout. The heartbeats are ours.
+                appendEntriesPeriod=min(config.heartbeat_s, config.election_timeout_s_min / 4),
                 leaderFallbackTimeout=self._check_quorum_s,
                 connectionTimeout=config.election_timeout_s_max,
                 logCompactionMinEntries=2**62,

@@ -1,5 +1,7 @@
 """Without a majority nothing is acknowledged; records acknowledged before and after it stay."""
 
+import time
+
 import pytest
 
 from quorumlog.client import Client, DeliveryTimeout
@@ -60,3 +62,10 @@ def test_a_producer_continues_through_a_node_that_no_longer_leads(cluster):
     cluster.resume(sleeper)
     load.wait_for_more()
     load.finish()
+
+
+@pytest.mark.simulated(settings={"raft.heartbeat": "200ms", "raft.election_timeout_min": "400ms"})
+def test_the_longest_heartbeat_that_the_settings_allow_keeps_a_leader(cluster):
+    term = cluster.client().status().term
+    time.sleep(10)
+    assert cluster.client().status().term == term
