@@ -21,6 +21,7 @@ KINDS = {
     "simulation": "tests.explore.simulation.campaign",
     "model": "tests.explore.model.campaign",
     "client": "tests.explore.client.campaign",
+    "features": "tests.explore.features.campaign",
     "fuzz": "tests.explore.fuzz.campaign",
     "promises": "tests.explore.promises.campaign",
     "workers": "tests.explore.workers.campaign",
@@ -29,7 +30,7 @@ KINDS = {
     "mutants": "tests.explore.mutants.campaign",
 }
 MINUTES_OF_ALL = 20
-_COUNTING_RUNS = {"simulation", "model", "client", "workers"}
+_COUNTING_RUNS = {"simulation", "model", "client", "features", "workers"}
 _WITHOUT_CASES = {"simulation", "model", "workers"}
 
 

@@ -7,9 +7,7 @@ import pytest
 
 from tests.support.reports import SHOWN_ON_FAILURE
 from tests.support.seeds import seed_for
-from tests.support.simulated.cluster import SimulatedCluster
-
-_COROUTINES_OF_KILLED_NODES = "ignore:coroutine .* was never awaited:RuntimeWarning"
+from tests.support.simulated.cluster import KILLED_COROUTINES, SimulatedCluster
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -25,7 +23,7 @@ def pytest_pycollect_makeitem(collector, name, obj):
 
 
 def pytest_itemcollected(item):
-    item.add_marker(pytest.mark.filterwarnings(_COROUTINES_OF_KILLED_NODES))
+    item.add_marker(pytest.mark.filterwarnings(KILLED_COROUTINES))
 
 
 @pytest.fixture

@@ -8,8 +8,10 @@ import pytest
 import quorumlog
 from quorumlog import AsyncClient, Client, GuardFailed
 from quorumlog.client.connection.connection import Connection
+from quorumlog.proto.entry import parse_entry
 from quorumlog.proto.service_pb2 import TransactRequest
 from tests.support.flavours import synchronous
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 KEY = b"ada"
@@ -127,3 +129,49 @@ def test_a_cursor_does_not_go_back_on_a_lagging_replica(cluster, reverse):
     with Client(cluster.servers) as reader:
         page = reader.read_key(topic, KEY, from_node=follower_id, **options)
     assert [each.value for each in page] == ([b"1", b"0"] if reverse else [b"2", b"3"])
+
+
+async def write_compressed(client, topic, key):
+    async with client.producer(compression_type="zstd") as producer:
+        await producer.send(topic, key * 20, key)
+
+
+async def redact_first(client, topic, _key):
+    await client.redact(topic, 0, 0)
+
+
+@pytest.mark.parametrize("change", [write_compressed, redact_first])
+async def test_a_condition_waits_for_a_change_of_its_key_that_is_not_committed_yet(cluster, change):
+    topic, key = cluster.topic(), b"a key that compression hides " * 9
+    async with AsyncClient(cluster.servers) as client, AsyncClient(cluster.servers) as other:
+        first = await client.append(topic, b"first", key, if_unchanged=None)
+        leader = cluster.node(await cluster.leader())
+        for node_id in cluster.followers():
+            cluster.slow_link(node_id, 0.1)
+        changing = asyncio.create_task(change(other, topic, key))
+        operation = "append" if change is write_compressed else "redact"
+        await until(lambda: operation in uncommitted_operations(leader), pause_s=0.001)
+        with pytest.raises(GuardFailed):
+            await client.append(topic, b"second", key, if_unchanged=first)
+        await changing
+
+
+def uncommitted_operations(node):
+    frames = node.consensus.entries_after(node.consensus.applied_index)
+    commands = (each for frame in frames for each in parse_entry(frame.payload())[0].commands)
+    return {each.WhichOneof("operation") for command in commands for each in command.operations}
+
+
+async def test_a_deposed_leader_does_not_fail_a_condition_that_holds(cluster):
+    topic, old = cluster.topic(), cluster.wait_leader()
+    async with AsyncClient(cluster.address(old), discovery=False) as pinned:
+        await pinned.append(topic, b"first", KEY, if_unchanged=None)
+        cluster.isolate(old)
+        cluster.pause(old)
+        second = cluster.client().append(topic, b"second", KEY)
+        appending = asyncio.create_task(pinned.append(topic, b"third", KEY, if_unchanged=second))
+        await asyncio.sleep(0.05)  # the request waits for the node, which still takes itself for the leader
+        cluster.resume(old)
+        await asyncio.sleep(0.05)
+        cluster.heal()
+        assert (await appending).offset == 2

@@ -26,6 +26,7 @@ DATA_GUARDS = {
     "unit/command": "destructive",
     "explore": "kept_seeds",
     "explore/client": "*",
+    "explore/features": "*",
     "explore/model": "*",
     "explore/simulation": "*",
     "explore/promises": "*",

@@ -18,7 +18,6 @@ NAMES = (
     "blocking_consumer",
     "group",
     "processor",
-    "jobs",
     "keys",
     "table",
     "blocking_table",
@@ -26,7 +25,11 @@ NAMES = (
 
 
 def explore(options):
-    models = [import_module(f"{__package__}.{name}").MODEL for name in options.chosen(NAMES)]
+    return explore_models(__package__, NAMES, options)
+
+
+def explore_models(package, names, options):
+    models = [import_module(f"{package}.{name}").MODEL for name in options.chosen(names)]
     if options.runs != 1:  # the models cause errors, and the client logs them
         logging.disable(logging.ERROR)
     enforce()

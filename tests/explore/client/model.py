@@ -23,20 +23,33 @@ class Model:
     play: Callable[[random.Random, Counter], None]
     thresholds: Mapping[str, Sequence[int]]
     paths: Mapping[str, Path | None]
-    gate_runs: int
+    gate_runs: int  # for run_until(), the most
     adjust: Callable[[dict[str, int]], None] = lambda values: None
+    kind: str = "client"  # of `make explore`
 
-    def run(self, seed, reached):
+    def run(self, seed, reached, **choices):
         """Run one seed. An error names the thresholds, and the command that repeats the run."""
         draw = random.Random(seed)
         self.adjust(values := thresholds.draw(draw, self.thresholds))
         try:
             with thresholds.lowered(values), counting(self.paths, reached):
-                self.play(draw, reached)
+                self.play(draw, reached, **choices)
         except Exception as error:
             error.add_note(f"thresholds: {values}")
-            error.add_note(f"to repeat: make explore ONLY=client CASES={self.name} SEED={seed} RUNS=1")
+            if not choices:
+                error.add_note(
+                    f"to repeat: make explore ONLY={self.kind} CASES={self.name} SEED={seed} RUNS=1"
+                )
             raise
+
+    def run_until(self, paths, **choices):
+        """Run seeds with these arguments of `play`, until they have reached some paths."""
+        reached = Counter()
+        for number in range(self.gate_runs):
+            self.run(seed_for(f"{self.name} {paths} {number}"), reached, **choices)
+            if not (missed := [name for name in paths if not reached[name]]):
+                return
+        assert SEED != GATE_SEED, f"the model {self.name} never reaches {missed}"
 
     def run_gate(self):
         """Run the gate's seeds, which must reach every path. Other seeds may miss one by chance."""

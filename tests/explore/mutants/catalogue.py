@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from tests.explore.mutants.features import FEATURES
 from tests.explore.mutants.mutant import Edit, Mutant, Runs
 from tests.explore.mutants.reading import READING
 from tests.explore.mutants.replay import REPLAY
@@ -1006,4 +1007,4 @@ OURS: Final[Sequence[Mutant]] = (
     ),
 )
 
-MUTANTS: Final[Sequence[Mutant]] = (*REVIEWED, *OURS, *WRITING, *READING, *TABLES, *REPLAY)
+MUTANTS: Final[Sequence[Mutant]] = (*REVIEWED, *OURS, *WRITING, *READING, *TABLES, *FEATURES, *REPLAY)

@@ -89,6 +89,10 @@ class Events:
         """Nothing happens any more."""
         self._stopped = True
 
+    def forget(self) -> None:
+        """Drop the events that are still to come."""
+        self._queue.clear()
+
     def go_on(self) -> None:
         """After stop: it was nothing."""
         self._stopped = False

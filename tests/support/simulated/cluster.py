@@ -5,6 +5,7 @@ import math
 from collections import defaultdict, deque
 from unittest.mock import patch
 
+from quorumlog.backup.restorer import restore
 from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.testing import base
 from quorumlog.testing.base import LOG_LINES, Cluster, check_slowness
@@ -14,6 +15,9 @@ from tests.explore.simulation.network import PORT, NodeLoop
 from tests.support.simulated.runtime import Runtime
 from tests.support.simulated.servers import KAFKA_PORT, Servers
 from tests.support.simulated_disk import UNLIMITED
+
+# A filter for warnings: a node is killed amid its work, before some of its coroutines have begun.
+KILLED_COROUTINES = "ignore:coroutine .* was never awaited:RuntimeWarning"
 
 
 class SimulatedCluster(Cluster):
@@ -37,12 +41,16 @@ class SimulatedCluster(Cluster):
         logging.getLogger("quorumlog").addHandler(self._logs)
         try:
             self.start()
-            with self._runtime.spared():
-                self._thread.run(self._observing().formed())
+            self._form()
         except BaseException as error:
             self.__exit__(type(error), error, None)
             raise
         return self
+
+    def _form(self):
+        with self._runtime.spared():
+            observer = self._observing()
+        self._thread.run(observer.formed())
 
     def __exit__(self, kind, error, trace):
         try:
@@ -145,6 +153,15 @@ class SimulatedCluster(Cluster):
         self.start(node_id)
         self._thread.run(self._observing().client.add_member(node_id, f"{node_id}:{PORT}"))
         self._observing().removed.remove(node_id)
+
+    def restore(self, backup, target, directory):
+        """Replace the disks of all nodes with a backup, by way of real directories, and start them."""
+        for node in self._nodes:
+            restore(backup, target, directory / node.name, node.name, backup.cluster, lambda *_: None)
+        self._thread.run(self._close())  # the observer knows the old cluster's id
+        self._nodes.load(directory)
+        self.start()
+        self._form()
 
     # Between nodes.
 

@@ -1,10 +1,12 @@
 """Runtime: gives a test the clocks, the event loops and the connections of a simulation."""
 
 import asyncio
+import gc
 import math
 import sys
 import threading
 import time
+import warnings
 from contextlib import ExitStack, contextmanager
 from types import SimpleNamespace
 from unittest.mock import patch
@@ -52,6 +54,9 @@ class Runtime:
     def __exit__(self, *_):
         with self._stack:
             self._servers.close()
+            self._events.forget()
+            with warnings.catch_warnings(action="ignore"):  # or a later test would get those of its garbage
+                gc.collect()
 
     def new_loop(self):
         self._servers.loops.append(loop := SimulatedLoop(self._events))

@@ -1,22 +1,24 @@
 """Servers: simulated nodes that are assembled, started and stopped by the product's own code."""
 
 import time
+from contextlib import closing
 from types import SimpleNamespace
 from unittest.mock import patch
 
 from quorumlog.embedded.listener import LocalListener
 from quorumlog.node import assembly
 from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.config.data_directory import open_directory
 from quorumlog.node.config.node_config import build, known
 from quorumlog.node.kafka.listener import KafkaListener
 from quorumlog.node.peers.pipeline_server import PipelineServer
 from quorumlog.node.requests.response_budget import ResponseBudget
-from quorumlog.storage.log import LogOptions
+from quorumlog.storage.log import Log, LogOptions
 from tests.explore.simulation.api import METHODS, Channels
 from tests.explore.simulation.cluster import Cluster
 from tests.explore.simulation.history import History
 from tests.explore.simulation.network import PORT
-from tests.explore.simulation.node import CLIENT_PORT, Node, Process
+from tests.explore.simulation.node import CLIENT_PORT, DATA, Node, Process
 
 KAFKA_PORT = 9092
 _EPOCH_S = 1_800_000_000.0
@@ -26,6 +28,10 @@ _RESERVE_BYTES = 64 << 10
 
 class _EntryHistory(History):
     """Checks terms, votes, and that all nodes apply the same entries. What records mean is up to the test."""
+
+    def _first_applied(self, node, frame, results, time_ms):
+        self.last_index = self.last_index or frame.index - 1  # a restored log begins late
+        super()._first_applied(node, frame, results, time_ms)
 
     def _take_commands(self, frame, results):
         pass
@@ -148,6 +154,14 @@ class Server(Node):
         """A node that exits without a reason fails the run by itself."""
 
 
+def _accept(disk, config, options):
+    """Do what `quorumlog accept-directory` does after a move."""
+    directory = open_directory(DATA, config.node_id, config.cluster, disk)
+    with closing(Log.open(directory.group, directory.log_identity(config.cluster_id), disk, options)) as log:
+        directory.open_hard_state(log, refuse_copies=False)
+        directory.accept(log)
+
+
 class Servers(Cluster):
     """The nodes, the network and the disks. `settings` has dotted keys, as for a LocalCluster."""
 
@@ -179,6 +193,18 @@ class Servers(Cluster):
 
     def make_node(self, name):
         return Server(self, name)
+
+    def load(self, directory):
+        """Begin another history, in which each node's disk has the files of `directory/NODE_ID`."""
+        for node in self:
+            node.wipe()
+            root = directory / node.name
+            for file in sorted(each for each in root.rglob("*") if each.is_file()):
+                node.disk.make_directory((path := DATA / file.relative_to(root)).parent)
+                node.disk.open(path, create=True).pwritev([file.read_bytes()], 0)
+            _accept(node.disk, self.config_of(node.name), self.log_options)
+            node.disk = node.disk.copy()  # all of it is durable
+        self.history = _EntryHistory(self)
 
     def config_of(self, name):
         own = {
