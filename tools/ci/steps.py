@@ -208,7 +208,7 @@ def all_steps() -> list[Step]:
         *(_suite(suite, "quick slow") for suite in _IN_GATE),
         _pytest("compat-rest", "compat", "rest", "history", *_COMPILER, by="worksteal"),
         _pytest("unit-rest", "unit", "rest", *_COMPILER, by="worksteal"),
-        _pytest("explore-rest", "explore", "rest", by="worksteal"),
+        _pytest("explore-rest", "explore simulated", "rest", by="worksteal"),
         _cluster("cluster-rest", "rest"),
         _chaos("chaos-rest", "rest"),
         _pytest("plain-posix", _PLATFORM, "quick slow", "seaweedfs", by="worksteal", variables=plain),

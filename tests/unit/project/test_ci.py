@@ -129,9 +129,7 @@ def test_only_the_pass_of_a_commit_with_a_fresh_seed_is_kept_and_a_failure_revok
 
 def coverage_of(steps):
     """Return the pairs of tier and folder that these steps run with the pinned versions."""
-    covered = {
-        ("quick", folder) for folder in ("tests/unit", "tests/explore", "tests/compat", "tests/cluster")
-    }
+    covered = {("quick", f"tests/{each}") for each in ("unit", "explore", "simulated", "compat", "cluster")}
     assert {folder for _, folder in covered} == set(project()["tool"]["pytest"]["ini_options"]["testpaths"])
     if ("make", "test") not in [each.program for each in steps]:
         covered.clear()
