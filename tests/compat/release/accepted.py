@@ -29,6 +29,7 @@ PROTOS = {
 OUTPUT = {
     r"topic .*\.key_guards is gone": "`key_guards`",
     r"/status: \.forwards_to_members is gone": "`forwards_to_members`",
+    r"group describe \w+: \.unplaced_lag is gone": "`Group.unplaced_lag`",
 }
 EVENTS = {}
 
