@@ -33,6 +33,6 @@ def test_it_finds_a_retry_that_ignores_its_delay_after_a_failover(monkeypatch):
     def is_free(partition, offset):
         return offset not in partition.in_flight and partition._is_open(offset)
 
-    monkeypatch.setattr(QueuePartition, "_is_free", is_free)
+    monkeypatch.setattr(QueuePartition, "is_free", is_free)
     with pytest.raises(AssertionError, match="a retry came"):
         search(("retried",), "failover", "lost session", "subscription")
