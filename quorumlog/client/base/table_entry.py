@@ -27,9 +27,9 @@ class TopicEntry(TableEntry[V]):
     These are not fields, so programs still unpack four values, and equality ignores them.
     """
 
-    topic: str
-    topic_id: int
-    key: bytes  # as it is stored
+    topic = ""  # unknown, like the next two, if the entry was rebuilt from its fields
+    topic_id = 0
+    key = b""  # as it is stored
 
     def __repr__(self) -> str:
         return repr(TableEntry(*self))
@@ -38,3 +38,5 @@ class TopicEntry(TableEntry[V]):
         entry = super()._replace(**fields)
         vars(entry).update(vars(self))
         return entry
+
+    __replace__ = _replace  # for copy.replace()

@@ -32,6 +32,8 @@ def newest_guard(
             "a Record, a TableEntry, the RecordMetadata of a write, or None if the read returned nothing"
         )
         raise WrongType(f"{name}: expected {expected}, got {shown(newest)}")
+    if isinstance(newest, TopicEntry) and not newest.topic:
+        newest = TableEntry(*newest)
     if isinstance(newest, Record | RecordMetadata | TopicEntry) and newest.topic != topic:
         raise InvalidRequest(f"{name}: expected a record of the topic {topic}, got one of {newest.topic}")
     if isinstance(newest, Record | TopicEntry) and _has_other_key(newest, key, given_key):

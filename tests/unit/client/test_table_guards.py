@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import json
 import pickle
 from collections.abc import AsyncIterator, Coroutine
@@ -111,11 +112,24 @@ async def test_an_entry_of_a_deleted_topic_fails_on_its_successor(log, lag):
             await lag.end_during(table, table.put(b"k", b"stale", if_unchanged=entry))
         current = await table.entry(b"k")
         assert (current.value, current.place) == (b"successor", entry.place)
-        for stale in entry, entry._replace(value=b"edited"), pickle.loads(pickle.dumps(entry)):
+        edited = getattr(copy, "replace", type(entry)._replace)(entry, value=b"edited")  # from Python 3.13
+        for stale in entry, edited, entry._replace(value=b"edited"), pickle.loads(pickle.dumps(entry)):
             with pytest.raises(GuardFailed):
                 await table.put(b"k", b"stale", if_unchanged=stale)
         await table.put(b"k", b"new", if_unchanged=current)
     assert await stored(log) == [b"successor", b"new"]
+
+
+async def test_an_entry_that_was_rebuilt_from_its_fields_is_compared_by_position(log):
+    await log.create_topic("t")
+    async with log.table("t") as table:
+        await table.put(b"k", b"1")
+        entry = await table.entry(b"k")
+        rebuilt = type(entry)(*entry)  # as dataclasses.asdict() does
+        await table.put(b"k", b"2", if_unchanged=rebuilt)
+        with pytest.raises(GuardFailed):
+            await log.append("t", b"3", b"k", if_unchanged=rebuilt)
+    assert await stored(log) == [b"1", b"2"]
 
 
 @pytest.mark.parametrize("key", [b"old", b"new"])
