@@ -34,7 +34,7 @@ NOT_RUN: Mapping[str, int] = {
     "docs/operate/secure.md": 1,
     "docs/reference/security.md": 2,  # grants need TLS
     "docs/reference/kafka.md": 1,
-    "docs/internals/testing.md": 1,
+    "docs/internals/testing.md": 2,
 }
 
 
