@@ -10,11 +10,11 @@ import shlex
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import chain
-from json.encoder import encode_basestring
+from json.encoder import encode_basestring as quoted
 from typing import Final
 
 from quorumlog.command.produce.csv_sample import choose
-from quorumlog.command.produce.csv_table import BOM, QUOTED_FIELD, Row, Table, names_in, option
+from quorumlog.command.produce.csv_table import BOM, DELIMITERS, QUOTED_FIELD, Row, Table, names_in, option
 from quorumlog.command.produce.input_options import InputOptions
 from quorumlog.command.produce.key_field import key_field_in
 from quorumlog.command.produce.rows import Chunks, Rows
@@ -38,6 +38,7 @@ class CsvFile(io.BufferedIOBase):
     def __init__(self, name: str, options: InputOptions, *, only_checks: bool = False) -> None:
         self._name, self._options, self._only_checks = name, options, only_checks
         self._chunk = io.BytesIO()
+        self._has_marks = bool(options.encoding)  # a delimiter may have been read; before, no row is in doubt
         self._sample: list[str] = []  # the lines after `_line`
         self._hint = ""  # the delimiter of a `sep=` line
         self._table: Table | None = None
@@ -71,6 +72,7 @@ class CsvFile(io.BufferedIOBase):
             if not self._table and (table := self._choose(is_whole=False)):
                 self._convert(table, self._take(table.end))
         self._chunk = io.BytesIO(chunk)
+        self._has_marks |= any(mark in chunk for mark in DELIMITERS.encode())
         return self._chunk.read(size)
 
     def _take_sample(self, lines: Iterator[str]) -> Table | None:
@@ -110,19 +112,20 @@ class CsvFile(io.BufferedIOBase):
     def _convert(self, table: Table, lines: Iterable[str]) -> None:
         names, key_field, doubt = table.names, table.stated.key_field, table.doubt
         key_at = names.index(key_field_in(names, key_field)) if key_field else -1
-        template, headings = _template(names), {name.lower() for name in names_in(table.heading)}
+        headings = {name.lower() for name in names_in(table.heading) if table.width > 1}
         width = len(names) if all(names[1:]) and table.fits(names) else 0  # of rows that need no closer look
         mark = '"' if doubt is QUOTED_FIELD else ""  # saves most searches
-        numbers, values, keys = self._numbers, self._values, self._keys
+        template, numbers, values, keys = _template(names), self._numbers, self._values, self._keys
         try:
             for row in table.split(lines, self._line + 1):
                 start, end, fields, text = row
-                lead = fields[0].strip().lower() if fields else ""
+                lead = fields[0].strip().lower() if headings and fields else ""
                 is_data = (lead or any(fields)) and lead not in headings and text[0] != BOM
+                is_doubtful = doubt and self._has_marks and mark in text and doubt.search(text)
                 if len(fields) > width > 0 and not any(fields[width:]):
                     del fields[width:]
-                if is_data and len(fields) == width and not (doubt and mark in text and doubt.search(text)):
-                    value = template % tuple(map(encode_basestring, fields))
+                if is_data and len(fields) == width and not is_doubtful:
+                    value = template % (quoted(fields[0]) if width == 1 else tuple(map(quoted, fields)))
                 else:
                     value = self._unusual(table, row)
                 if value:
@@ -165,7 +168,7 @@ class CsvFile(io.BufferedIOBase):
             return ""
         table.check_named(start, fields, "add its name to --columns")
         kept = {name: field for name, field in zip(table.names, fields, strict=False) if name or field}
-        return _template(kept) % tuple(map(encode_basestring, kept.values()))
+        return _template(kept) % tuple(map(quoted, kept.values()))
 
     def _flush(self) -> None:
         if self._table:
@@ -179,4 +182,4 @@ class CsvFile(io.BufferedIOBase):
 
 def _template(names: Iterable[str]) -> str:
     """Return the layout of json.dumps() with %s for each value, which is several times faster to fill."""
-    return "{" + ", ".join(encode_basestring(name).replace("%", "%%") + ": %s" for name in names) + "}"
+    return "{" + ", ".join(quoted(name).replace("%", "%%") + ": %s" for name in names) + "}"

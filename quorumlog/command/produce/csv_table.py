@@ -102,11 +102,8 @@ class Table:
         if self.doubt is QUOTED_FIELD and self.doubt.search(text):
             problem, remedy = "a field begins with a quote", f"{_UNQUOTED}, or else --quoting csv"
         elif self.doubt and self.doubt.search(text):
-            unused = option(min(DELIMITERS, key=text.count))
-            problem, remedy = (
-                "the row has a delimiter, but the first has none",
-                f"for one column, pass {unused}",
-            )
+            problem = "the row has a delimiter, but the first has none"
+            remedy = f"for one column, pass {option(min(DELIMITERS, key=text.count))}"
         elif self.fits(fields):
             return ""
         elif end > start and not self.stated.quoting:

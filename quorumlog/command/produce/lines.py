@@ -30,19 +30,20 @@ class LineSplitter:
         overlap = len(self.delimiter or b".") - 1  # a delimiter may begin in the previous chunk
         searched = max(0, len(self._pending) - overlap)
         self._pending += chunk
-        lines = []
+        lines, are_short = [], len(self._pending) <= self.max_line_size  # usual for a pipe's small chunks
         if self.delimiter and self._pending.find(self.delimiter, searched) >= 0:
             *lines, self._pending[:] = bytes(self._pending).split(self.delimiter)
-        lines = self.take(lines)
+        lines = self.take(lines, are_short=are_short)
         if (size := len(self._pending) - overlap) > self.max_line_size:
             self._dropped_size += size
             del self._pending[:size]
         return lines
 
-    def take(self, lines: Sequence[bytes]) -> list[bytes]:
+    def take(self, lines: Sequence[bytes], *, are_short: bool = False) -> list[bytes]:
         """Count input that is already split into lines, and return the lines within the size limit."""
         first, self.lines = self.lines + 1, self.lines + len(lines)
-        if not lines or (not self._dropped_size and max(map(len, lines)) <= self.max_line_size):
+        are_short = are_short or max(map(len, lines), default=0) <= self.max_line_size
+        if not lines or (are_short and not self._dropped_size):
             return list(lines)
         sizes, self._dropped_size = [self._dropped_size + len(lines[0]), *map(len, lines[1:])], 0
         self.skipped += (

@@ -202,6 +202,19 @@ def test_a_later_contradiction_stops_at_its_row_however_the_input_is_cut(
     assert [row["item"] for row in rest.rows] == [*items, "tea"]
 
 
+@pytest.mark.parametrize(
+    ("last", "flags", "encoding"),
+    [
+        *((f"a{each}", "", "utf-8") for each in ",;\t|"),
+        ("a|b", "--encoding cp037", "cp037"),  # EBCDIC has other bytes for the delimiters
+    ],
+)
+def test_one_column_stops_at_its_first_delimiter_after_the_sample(last, flags, encoding):
+    text = "item\n" + f"{'x' * 99}\n" * FILLER + f"{last}\n"
+    parsed = attempt(text.encode(encoding), f"-f csv {flags}", chunk_size=999)
+    assert (len(parsed.records), f"line {FILLER + 2}:" in str(parsed.error)) == (FILLER, True)
+
+
 def test_the_sample_is_the_same_however_the_input_is_cut():
     text = long_table("\t", '2\t"House" blend\n').replace("\n", '\n1\t"Low"\n', 1)
     assert stop(text) == stop(text, chunk_size=7) == stop(text, chunk_size=65_536)
