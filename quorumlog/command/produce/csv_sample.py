@@ -59,7 +59,7 @@ def _closest_error(rivals: Sequence[Table], tried: Sequence[Table]) -> str:
 
 
 def _only_table(tables: Sequence[Table], stated: Stated, is_whole: bool) -> Table | None:
-    for table in () if stated.first_row or stated.columns else tables:
+    for table in () if stated.first_row or stated.columns else sorted(tables, key=lambda each: -each.width):
         if value := next((each for each in table.names if _DATE_OR_DECIMAL.match(each[:64])), None):
             raise BadText(
                 f"line {table.rows[0][0]} looks like data, as it has {value[:40]!r}; if there is no header, "

@@ -274,6 +274,10 @@ def test_a_first_row_with_a_date_or_a_decimal_number_needs_the_users_word(value)
         assert table(text, f"{flags} -D ';'").rows == [{"tea": "bus", value: value}]
 
 
+def test_the_stop_quotes_the_date_itself_if_a_decimal_comma_also_splits_the_row():
+    assert "as it has '04.03.2026';" in stop("04.03.2026;tea;-12,50\n05.03.2026;bus;-2,80\n")
+
+
 @CUTS
 def test_columns_name_a_table_without_a_header(cut):
     assert table("tea;3\n\ufeffmilk;2\n", "--columns item,count", **cut).rows == CLEAN
