@@ -221,6 +221,6 @@ def _wait_s(request: ConsumeRecordsRequest) -> float:
 def _no_record(place: TopicPartition, offset: int) -> Refusal:
     problem = (
         f"{place.topic.name}/{place.number} has no record at offset {offset}: it was redacted, compacted "
-        "or aborted, or the offset marks the end of a Kafka transaction"
+        "or aborted, it is a queue's private job, or the offset marks the end of a Kafka transaction"
     )
     return Refusal(Reason.NO_RECORD, problem)
