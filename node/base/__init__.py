@@ -5,7 +5,6 @@
     threads.py            runs blocking work outside the event loop
     session_tokens.py     converts between session tokens and Raft indexes
     leadership.py         confirms that this node still leads
-    reserved_topics.py    recognizes internal topics
     encryption.py         this node's keys
 
 The budgets that all requests share:

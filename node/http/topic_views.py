@@ -11,12 +11,12 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.reserved_topics import queue_id_of
 from quorumlog.node.base.yield_budget import paced
 from quorumlog.node.http import query
 from quorumlog.node.http.app import Handler
 from quorumlog.node.http.history.history import History
 from quorumlog.node.http.viewers import UNAUTHENTICATED_CALLER, HttpCall
+from quorumlog.node.machine.reserved_topics import queue_id_of
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import TopicPartition

@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from quorumlog.node.base.reserved_topics import queue_id_of
 from quorumlog.node.kafka.codec.errors import ErrorCode, KafkaError
+from quorumlog.node.machine.reserved_topics import queue_id_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 
 PATTERN_LENGTH_MAX: Final = 4_096

@@ -27,6 +27,7 @@ Layout:
     result.py     the results of operations, and refusals
     snapshot.py   when a snapshot is taken, and how it is captured for another thread to encode
     topics.py     topics and their partitions' offsets; appends.py assigns offsets to batches
+                  reserved_topics.py recognizes the internal ones
     producer/     producers, deduplication and transactions; transaction_index.py has Kafka's by partition
     group/        consumer groups and queues
 

@@ -19,7 +19,7 @@ from prometheus_client import ProcessCollector, generate_latest
 from prometheus_client.core import Metric
 from prometheus_client.registry import Collector
 
-from quorumlog.node.base.reserved_topics import queue_id_of
+from quorumlog.node.machine.reserved_topics import queue_id_of
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.observe.families import Labels, counter, gauge, histogram
 from quorumlog.node.observe.work_metrics import WorkMetrics

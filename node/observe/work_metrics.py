@@ -11,10 +11,10 @@ from typing import Final
 
 from prometheus_client.core import Metric
 
-from quorumlog.node.base.reserved_topics import lag_work_us, partitions_without_lag, queue_id_of
 from quorumlog.node.base.yield_budget import sliced
 from quorumlog.node.machine.capacity import tables
 from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.reserved_topics import lag_work_us, partitions_without_lag, queue_id_of
 from quorumlog.node.observe.families import Labels, counter, gauge
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import Caller

@@ -18,8 +18,8 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from quorumlog.node.base.reserved_topics import is_user_topic
 from quorumlog.node.logs import audit
+from quorumlog.node.machine.reserved_topics import is_user_topic
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import Call

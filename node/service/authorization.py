@@ -10,11 +10,11 @@ from google.protobuf.message import Message
 
 from quorumlog.node.base.conversion_budget import Permit
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.reserved_topics import is_user_topic, queue_id_of, timed_topic_id
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.part import STAMP_BITS
+from quorumlog.node.machine.reserved_topics import is_user_topic, queue_id_of, timed_topic_id
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.requests.call import Caller

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping
 from typing import Final
 
-from quorumlog.node.base.reserved_topics import queue_id_of, timed_topic_id
 from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.machine import LogMachine
+from quorumlog.node.machine.reserved_topics import queue_id_of, timed_topic_id
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import Isolation, TopicPartition, ignore_lost

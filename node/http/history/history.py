@@ -9,7 +9,6 @@ from collections import deque
 from collections.abc import AsyncIterator, Iterable
 from typing import Any, Final
 
-from quorumlog.node.base.reserved_topics import lag_work_us, visible_lag
 from quorumlog.node.base.yield_budget import paced
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.http.history.events import Events
@@ -25,6 +24,7 @@ from quorumlog.node.http.history.series import POINTS, STEP_S, Columns, Series, 
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.groups import LEVEL_3_GROUPS
 from quorumlog.node.machine.machine import LogMachine
+from quorumlog.node.machine.reserved_topics import lag_work_us, visible_lag
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.proto.tasks import NodeDuty

@@ -8,11 +8,11 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, NamedTuple
 
-from quorumlog.node.base.reserved_topics import queue_id_of
 from quorumlog.node.base.yield_budget import paced
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.http.history.events import Events
 from quorumlog.node.http.history.series import Series
+from quorumlog.node.machine.reserved_topics import queue_id_of
 from quorumlog.node.machine.topics import Topic, Topics
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.proto import service_pb2

@@ -9,7 +9,6 @@ from typing import Any, Final, NamedTuple
 
 from quorumlog.node.base.leadership import depends_on_state
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.reserved_topics import is_audit_topic
 from quorumlog.node.kafka.brokers import NO_LEADER, ClusterView, topic_id_of
 from quorumlog.node.kafka.call import NOT_REQUESTED, KafkaCall
 from quorumlog.node.kafka.codec.errors import PARTITIONS, ErrorCode, KafkaError, failure
@@ -17,6 +16,7 @@ from quorumlog.node.kafka.codec.schema import Fields, fields_of
 from quorumlog.node.kafka.codec.writer import encode, encode_around
 from quorumlog.node.kafka.handlers.items import MAY_LACK_TOPICS
 from quorumlog.node.kafka.referrals import NO_KNOWN_LEADER
+from quorumlog.node.machine.reserved_topics import is_audit_topic
 from quorumlog.node.machine.topics import MAX_PARTITIONS, Topic
 from quorumlog.node.requests.call import Caller
 from quorumlog.proto import service_pb2

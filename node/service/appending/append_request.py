@@ -21,10 +21,10 @@ from typing import Final
 from quorumlog.node.base.conversion_budget import Permit
 from quorumlog.node.base.decoding import longest_us
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.reserved_topics import queue_id_of
 from quorumlog.node.base.yield_budget import SLICE_US, YieldBudget
 from quorumlog.node.config.node_config import Limits
 from quorumlog.node.machine.producer.ids import RESTORE_IDS
+from quorumlog.node.machine.reserved_topics import queue_id_of
 from quorumlog.node.machine.topics import Topic, unknown_partition
 from quorumlog.node.raft_group.proposals import proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup

@@ -6,10 +6,10 @@ import asyncio
 from typing import Final
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.reserved_topics import queue_id_of
 from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.base.signal import Signal
 from quorumlog.node.base.yield_budget import SharedYieldBudget, YieldBudget, yield_now
+from quorumlog.node.machine.reserved_topics import queue_id_of
 from quorumlog.node.reading.backlog import Backlog, Position, Turn, turn_us
 from quorumlog.node.reading.encoder import INLINE_WINDOW_BATCHES
 from quorumlog.node.reading.freshness import WAIT_S

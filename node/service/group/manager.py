@@ -9,10 +9,10 @@ from collections.abc import Iterable, Sequence
 from typing import Final, Protocol
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.reserved_topics import queue_id_of, timed_topic_id
 from quorumlog.node.base.signal import Signal
 from quorumlog.node.base.yield_budget import paced, yield_now
 from quorumlog.node.machine.group.group import Group, Member
+from quorumlog.node.machine.reserved_topics import queue_id_of, timed_topic_id
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup

@@ -9,12 +9,6 @@ from functools import cache, partial
 from typing import Any, Final
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.reserved_topics import (
-    has_topics,
-    partitions_without_lag,
-    queue_id_of,
-    visible_lag,
-)
 from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.machine.group.group import Group
@@ -22,6 +16,12 @@ from quorumlog.node.machine.group.history import Event, lost_count
 from quorumlog.node.machine.group.job_acks import JOB_EVENTS
 from quorumlog.node.machine.group.ownership import NO_ONE, Ownership
 from quorumlog.node.machine.part import STAMP_BITS
+from quorumlog.node.machine.reserved_topics import (
+    has_topics,
+    partitions_without_lag,
+    queue_id_of,
+    visible_lag,
+)
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import propose_all
 from quorumlog.node.raft_group.raft_group import RaftGroup

@@ -147,7 +147,7 @@ REPLAY: Final[Sequence[Mutant]] = (
     ),
     _removal(
         "any-topic-of-that-name-is-the-audit-topic",
-        "node/base/reserved_topics.py is_audit_topic",
+        "node/machine/reserved_topics.py is_audit_topic",
         " and topic.settings.retention_bytes > 0",
         "",
         "tests/unit/node/test_reserved_topics.py",

@@ -9,7 +9,7 @@ import pytest
 import quorumlog
 from quorumlog.client import Unsupported
 from quorumlog.client.connection.delay_rules import DelayRules
-from quorumlog.node.base.reserved_topics import hidden_jobs_of
+from quorumlog.node.machine.reserved_topics import hidden_jobs_of
 from quorumlog.node.service.group.queue.dispatcher import Job
 from quorumlog.node.service.group.queue.queue_partition import Range
 from quorumlog.node.service.group.queue.timer_lanes import Timer, TimerLanes, part_of

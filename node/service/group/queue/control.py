@@ -11,10 +11,10 @@ from typing import Final
 
 from quorumlog.node.base.leadership import Leadership
 from quorumlog.node.base.refusal import Refusal, require
-from quorumlog.node.base.reserved_topics import has_topics
 from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.settled import Settled
+from quorumlog.node.machine.reserved_topics import has_topics
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup

@@ -8,9 +8,9 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
-from quorumlog.node.base.reserved_topics import queue_id_of
 from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.reserved_topics import queue_id_of
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import TopicPartition

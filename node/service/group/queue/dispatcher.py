@@ -20,11 +20,11 @@ from contextlib import closing
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
-from quorumlog.node.base.reserved_topics import hidden_jobs_of, queue_id_of
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.job_moves import JobChange
 from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.group.settled import Run
+from quorumlog.node.machine.reserved_topics import hidden_jobs_of, queue_id_of
 from quorumlog.node.machine.topics import Topics
 from quorumlog.node.service.group.assignors import PartitionKey
 from quorumlog.node.service.group.queue.backlog import Backlog

@@ -18,9 +18,9 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final, TypeAlias
 
-from quorumlog.node.base.reserved_topics import hidden_jobs_of, is_user_topic
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.settled import Run, Settled
+from quorumlog.node.machine.reserved_topics import hidden_jobs_of, is_user_topic
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup

@@ -10,11 +10,11 @@ from itertools import islice
 from typing import Final
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.reserved_topics import has_topics, hidden_jobs_of, queue_id_of
 from quorumlog.node.base.session_tokens import job_token
 from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.timers import Waiting
+from quorumlog.node.machine.reserved_topics import has_topics, hidden_jobs_of, queue_id_of
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import Call, Caller, WriteRouter, handles, parse
