@@ -791,7 +791,7 @@ class Settle(_message.Message):
     def __init__(self, group_id: _Optional[int] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., granted_at: _Optional[int] = ..., first: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ..., failed: _Optional[_Iterable[_Union[FailedRecord, _Mapping]]] = ..., require_open: bool = ..., given_up: _Optional[_Union[GivenUp, str]] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class MoveJobs(_message.Message):
-    __slots__ = ("group_id", "topic_id", "begins", "lane", "read_from", "read_until", "partitions", "redriven")
+    __slots__ = ("group_id", "topic_id", "begins", "lane", "read_from", "read_until", "partitions", "redriven", "request_id", "ends_unlisted", "lists")
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     BEGINS_FIELD_NUMBER: _ClassVar[int]
@@ -800,6 +800,9 @@ class MoveJobs(_message.Message):
     READ_UNTIL_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     REDRIVEN_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    ENDS_UNLISTED_FIELD_NUMBER: _ClassVar[int]
+    LISTS_FIELD_NUMBER: _ClassVar[int]
     group_id: int
     topic_id: int
     begins: bool
@@ -808,10 +811,13 @@ class MoveJobs(_message.Message):
     read_until: int
     partitions: _containers.RepeatedCompositeFieldContainer[MovedJobs]
     redriven: int
-    def __init__(self, group_id: _Optional[int] = ..., topic_id: _Optional[int] = ..., begins: bool = ..., lane: _Optional[int] = ..., read_from: _Optional[int] = ..., read_until: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[MovedJobs, _Mapping]]] = ..., redriven: _Optional[int] = ...) -> None: ...
+    request_id: int
+    ends_unlisted: bool
+    lists: bool
+    def __init__(self, group_id: _Optional[int] = ..., topic_id: _Optional[int] = ..., begins: bool = ..., lane: _Optional[int] = ..., read_from: _Optional[int] = ..., read_until: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[MovedJobs, _Mapping]]] = ..., redriven: _Optional[int] = ..., request_id: _Optional[int] = ..., ends_unlisted: bool = ..., lists: bool = ...) -> None: ...
 
 class MovedJobs(_message.Message):
-    __slots__ = ("partition", "granted_at", "parked", "redriven", "lowest", "due", "ended", "cancelled", "cancelled_timers")
+    __slots__ = ("partition", "granted_at", "parked", "redriven", "lowest", "due", "ended", "cancelled", "cancelled_timers", "revived", "adopted", "foreign", "expired")
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     GRANTED_AT_FIELD_NUMBER: _ClassVar[int]
     PARKED_FIELD_NUMBER: _ClassVar[int]
@@ -821,6 +827,10 @@ class MovedJobs(_message.Message):
     ENDED_FIELD_NUMBER: _ClassVar[int]
     CANCELLED_FIELD_NUMBER: _ClassVar[int]
     CANCELLED_TIMERS_FIELD_NUMBER: _ClassVar[int]
+    REVIVED_FIELD_NUMBER: _ClassVar[int]
+    ADOPTED_FIELD_NUMBER: _ClassVar[int]
+    FOREIGN_FIELD_NUMBER: _ClassVar[int]
+    EXPIRED_FIELD_NUMBER: _ClassVar[int]
     partition: int
     granted_at: int
     parked: _containers.RepeatedScalarFieldContainer[int]
@@ -830,7 +840,11 @@ class MovedJobs(_message.Message):
     ended: _containers.RepeatedCompositeFieldContainer[EndedTimer]
     cancelled: _containers.RepeatedScalarFieldContainer[int]
     cancelled_timers: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, partition: _Optional[int] = ..., granted_at: _Optional[int] = ..., parked: _Optional[_Iterable[int]] = ..., redriven: _Optional[int] = ..., lowest: _Optional[int] = ..., due: _Optional[_Iterable[int]] = ..., ended: _Optional[_Iterable[_Union[EndedTimer, _Mapping]]] = ..., cancelled: _Optional[_Iterable[int]] = ..., cancelled_timers: _Optional[_Iterable[int]] = ...) -> None: ...
+    revived: _containers.RepeatedScalarFieldContainer[int]
+    adopted: _containers.RepeatedScalarFieldContainer[int]
+    foreign: _containers.RepeatedScalarFieldContainer[int]
+    expired: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, partition: _Optional[int] = ..., granted_at: _Optional[int] = ..., parked: _Optional[_Iterable[int]] = ..., redriven: _Optional[int] = ..., lowest: _Optional[int] = ..., due: _Optional[_Iterable[int]] = ..., ended: _Optional[_Iterable[_Union[EndedTimer, _Mapping]]] = ..., cancelled: _Optional[_Iterable[int]] = ..., cancelled_timers: _Optional[_Iterable[int]] = ..., revived: _Optional[_Iterable[int]] = ..., adopted: _Optional[_Iterable[int]] = ..., foreign: _Optional[_Iterable[int]] = ..., expired: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class EndedTimer(_message.Message):
     __slots__ = ("offset", "attempts", "ready_ms")
@@ -855,12 +869,14 @@ class FailedRecord(_message.Message):
     def __init__(self, offset: _Optional[int] = ..., attempts: _Optional[int] = ..., delay_ms: _Optional[int] = ..., since_ms: _Optional[int] = ...) -> None: ...
 
 class SeekGroup(_message.Message):
-    __slots__ = ("group_id", "topics")
+    __slots__ = ("group_id", "topics", "drops_waiting")
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
+    DROPS_WAITING_FIELD_NUMBER: _ClassVar[int]
     group_id: int
     topics: _containers.RepeatedCompositeFieldContainer[TopicOffsets]
-    def __init__(self, group_id: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicOffsets, _Mapping]]] = ...) -> None: ...
+    drops_waiting: bool
+    def __init__(self, group_id: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicOffsets, _Mapping]]] = ..., drops_waiting: bool = ...) -> None: ...
 
 class ConfigureGroup(_message.Message):
     __slots__ = ("group_id", "settings", "expected")
@@ -975,16 +991,18 @@ class SetQuota(_message.Message):
     def __init__(self, clients: _Optional[str] = ..., produce_bytes_per_s: _Optional[int] = ..., consume_bytes_per_s: _Optional[int] = ..., requests_per_s: _Optional[int] = ..., max_groups: _Optional[int] = ..., max_members: _Optional[int] = ...) -> None: ...
 
 class MoveLogStart(_message.Message):
-    __slots__ = ("raft_index", "topics", "archived_at", "keeps_undo")
+    __slots__ = ("raft_index", "topics", "archived_at", "keeps_undo", "dropped")
     RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     ARCHIVED_AT_FIELD_NUMBER: _ClassVar[int]
     KEEPS_UNDO_FIELD_NUMBER: _ClassVar[int]
+    DROPPED_FIELD_NUMBER: _ClassVar[int]
     raft_index: int
     topics: _containers.RepeatedCompositeFieldContainer[TopicStart]
     archived_at: int
     keeps_undo: bool
-    def __init__(self, raft_index: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicStart, _Mapping]]] = ..., archived_at: _Optional[int] = ..., keeps_undo: bool = ...) -> None: ...
+    dropped: _containers.RepeatedCompositeFieldContainer[TopicStart]
+    def __init__(self, raft_index: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicStart, _Mapping]]] = ..., archived_at: _Optional[int] = ..., keeps_undo: bool = ..., dropped: _Optional[_Iterable[_Union[TopicStart, _Mapping]]] = ...) -> None: ...
 
 class TopicStart(_message.Message):
     __slots__ = ("topic_id", "start_offsets")
@@ -995,10 +1013,12 @@ class TopicStart(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., start_offsets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class MoveStarts(_message.Message):
-    __slots__ = ("topics",)
+    __slots__ = ("topics", "dropped")
     TOPICS_FIELD_NUMBER: _ClassVar[int]
+    DROPPED_FIELD_NUMBER: _ClassVar[int]
     topics: _containers.RepeatedCompositeFieldContainer[TopicStart]
-    def __init__(self, topics: _Optional[_Iterable[_Union[TopicStart, _Mapping]]] = ...) -> None: ...
+    dropped: _containers.RepeatedCompositeFieldContainer[TopicStart]
+    def __init__(self, topics: _Optional[_Iterable[_Union[TopicStart, _Mapping]]] = ..., dropped: _Optional[_Iterable[_Union[TopicStart, _Mapping]]] = ...) -> None: ...
 
 class Membership(_message.Message):
     __slots__ = ("members", "next_number")
@@ -1552,7 +1572,7 @@ class GroupMember(_message.Message):
     def __init__(self, member_id: _Optional[int] = ..., uuid: _Optional[bytes] = ..., instance_id: _Optional[str] = ..., client_id: _Optional[str] = ..., identity: _Optional[str] = ..., host: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., globs: _Optional[_Iterable[str]] = ..., lease_ms: _Optional[int] = ..., joined_ms: _Optional[int] = ..., kafka_id: _Optional[str] = ..., rebalance_ms: _Optional[int] = ..., metadata: _Optional[bytes] = ..., assignment: _Optional[bytes] = ..., matched: _Optional[int] = ..., regex: _Optional[str] = ..., assignor: _Optional[str] = ..., rack: _Optional[str] = ..., epoch: _Optional[int] = ..., previous_epoch: _Optional[int] = ..., announced: _Optional[int] = ..., acknowledged: _Optional[int] = ..., has_deleted: bool = ...) -> None: ...
 
 class GroupPartitions(_message.Message):
-    __slots__ = ("topic_id", "offsets", "commit_ms", "owners", "granted_at", "pending", "metadata", "stopped_at", "settled", "dead", "expired", "leader_epochs", "assignment_epochs", "gap_starts", "timers", "redriven")
+    __slots__ = ("topic_id", "offsets", "commit_ms", "owners", "granted_at", "pending", "metadata", "stopped_at", "settled", "dead", "expired", "leader_epochs", "assignment_epochs", "gap_starts", "timers", "redriven", "cancellations")
     class MetadataEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1590,6 +1610,7 @@ class GroupPartitions(_message.Message):
     GAP_STARTS_FIELD_NUMBER: _ClassVar[int]
     TIMERS_FIELD_NUMBER: _ClassVar[int]
     REDRIVEN_FIELD_NUMBER: _ClassVar[int]
+    CANCELLATIONS_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     offsets: _containers.RepeatedScalarFieldContainer[int]
     commit_ms: _containers.RepeatedScalarFieldContainer[int]
@@ -1606,7 +1627,8 @@ class GroupPartitions(_message.Message):
     gap_starts: _containers.RepeatedScalarFieldContainer[int]
     timers: QueueTimers
     redriven: int
-    def __init__(self, topic_id: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., commit_ms: _Optional[_Iterable[int]] = ..., owners: _Optional[_Iterable[int]] = ..., granted_at: _Optional[_Iterable[int]] = ..., pending: _Optional[_Iterable[int]] = ..., metadata: _Optional[_Mapping[int, str]] = ..., stopped_at: _Optional[_Mapping[int, int]] = ..., settled: _Optional[_Mapping[int, SettledRecords]] = ..., dead: _Optional[int] = ..., expired: _Optional[int] = ..., leader_epochs: _Optional[_Iterable[int]] = ..., assignment_epochs: _Optional[_Iterable[int]] = ..., gap_starts: _Optional[_Iterable[int]] = ..., timers: _Optional[_Union[QueueTimers, _Mapping]] = ..., redriven: _Optional[int] = ...) -> None: ...
+    cancellations: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic_id: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., commit_ms: _Optional[_Iterable[int]] = ..., owners: _Optional[_Iterable[int]] = ..., granted_at: _Optional[_Iterable[int]] = ..., pending: _Optional[_Iterable[int]] = ..., metadata: _Optional[_Mapping[int, str]] = ..., stopped_at: _Optional[_Mapping[int, int]] = ..., settled: _Optional[_Mapping[int, SettledRecords]] = ..., dead: _Optional[int] = ..., expired: _Optional[int] = ..., leader_epochs: _Optional[_Iterable[int]] = ..., assignment_epochs: _Optional[_Iterable[int]] = ..., gap_starts: _Optional[_Iterable[int]] = ..., timers: _Optional[_Union[QueueTimers, _Mapping]] = ..., redriven: _Optional[int] = ..., cancellations: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class QueueTimers(_message.Message):
     __slots__ = ("heads", "marks", "waiting")
@@ -1625,22 +1647,36 @@ class QueueTimers(_message.Message):
     waiting: _containers.MessageMap[int, WaitingJobs]
     def __init__(self, heads: _Optional[_Iterable[int]] = ..., marks: _Optional[_Iterable[int]] = ..., waiting: _Optional[_Mapping[int, WaitingJobs]] = ...) -> None: ...
 
+class OffsetSet(_message.Message):
+    __slots__ = ("highs", "lows")
+    HIGHS_FIELD_NUMBER: _ClassVar[int]
+    LOWS_FIELD_NUMBER: _ClassVar[int]
+    highs: _containers.RepeatedScalarFieldContainer[int]
+    lows: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, highs: _Optional[_Iterable[int]] = ..., lows: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
 class WaitingJobs(_message.Message):
-    __slots__ = ("count", "due", "older_low", "newer_low", "cancelled")
+    __slots__ = ("count", "due", "older_low", "newer_low", "cancelled", "listed", "listed_due", "ended")
     COUNT_FIELD_NUMBER: _ClassVar[int]
     DUE_FIELD_NUMBER: _ClassVar[int]
     OLDER_LOW_FIELD_NUMBER: _ClassVar[int]
     NEWER_LOW_FIELD_NUMBER: _ClassVar[int]
     CANCELLED_FIELD_NUMBER: _ClassVar[int]
+    LISTED_FIELD_NUMBER: _ClassVar[int]
+    LISTED_DUE_FIELD_NUMBER: _ClassVar[int]
+    ENDED_FIELD_NUMBER: _ClassVar[int]
     count: int
     due: int
     older_low: int
     newer_low: int
     cancelled: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, count: _Optional[int] = ..., due: _Optional[int] = ..., older_low: _Optional[int] = ..., newer_low: _Optional[int] = ..., cancelled: _Optional[_Iterable[int]] = ...) -> None: ...
+    listed: OffsetSet
+    listed_due: OffsetSet
+    ended: OffsetSet
+    def __init__(self, count: _Optional[int] = ..., due: _Optional[int] = ..., older_low: _Optional[int] = ..., newer_low: _Optional[int] = ..., cancelled: _Optional[_Iterable[int]] = ..., listed: _Optional[_Union[OffsetSet, _Mapping]] = ..., listed_due: _Optional[_Union[OffsetSet, _Mapping]] = ..., ended: _Optional[_Union[OffsetSet, _Mapping]] = ...) -> None: ...
 
 class SettledRecords(_message.Message):
-    __slots__ = ("runs", "failed", "reopened")
+    __slots__ = ("runs", "failed", "reopened", "passed")
     class ReopenedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1651,10 +1687,12 @@ class SettledRecords(_message.Message):
     RUNS_FIELD_NUMBER: _ClassVar[int]
     FAILED_FIELD_NUMBER: _ClassVar[int]
     REOPENED_FIELD_NUMBER: _ClassVar[int]
+    PASSED_FIELD_NUMBER: _ClassVar[int]
     runs: _containers.RepeatedScalarFieldContainer[int]
     failed: _containers.RepeatedCompositeFieldContainer[FailedRecord]
     reopened: _containers.ScalarMap[int, int]
-    def __init__(self, runs: _Optional[_Iterable[int]] = ..., failed: _Optional[_Iterable[_Union[FailedRecord, _Mapping]]] = ..., reopened: _Optional[_Mapping[int, int]] = ...) -> None: ...
+    passed: OffsetSet
+    def __init__(self, runs: _Optional[_Iterable[int]] = ..., failed: _Optional[_Iterable[_Union[FailedRecord, _Mapping]]] = ..., reopened: _Optional[_Mapping[int, int]] = ..., passed: _Optional[_Union[OffsetSet, _Mapping]] = ...) -> None: ...
 
 class GroupEvent(_message.Message):
     __slots__ = ("time_ms", "stamp", "kind", "member_id", "topic_id", "partition", "partitions", "reason")

@@ -15,6 +15,13 @@ class Consistency(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     CONSISTENCY_SESSION: _ClassVar[Consistency]
     CONSISTENCY_LINEARIZABLE: _ClassVar[Consistency]
 
+class WaitingChoice(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    WAITING_UNSPECIFIED: _ClassVar[WaitingChoice]
+    WAITING_REFUSE: _ClassVar[WaitingChoice]
+    WAITING_KEEP: _ClassVar[WaitingChoice]
+    WAITING_DROP: _ClassVar[WaitingChoice]
+
 class LeaseStep(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     LEASE_STEP_TAKE: _ClassVar[LeaseStep]
@@ -23,6 +30,10 @@ class LeaseStep(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
 CONSISTENCY_COMMITTED: Consistency
 CONSISTENCY_SESSION: Consistency
 CONSISTENCY_LINEARIZABLE: Consistency
+WAITING_UNSPECIFIED: WaitingChoice
+WAITING_REFUSE: WaitingChoice
+WAITING_KEEP: WaitingChoice
+WAITING_DROP: WaitingChoice
 LEASE_STEP_TAKE: LeaseStep
 LEASE_STEP_RENEW: LeaseStep
 LEASE_STEP_RELEASE: LeaseStep
@@ -607,14 +618,16 @@ class AddPartitionsRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., partitions: _Optional[int] = ..., force: bool = ...) -> None: ...
 
 class TrimTopicRequest(_message.Message):
-    __slots__ = ("name", "starts", "topic_id")
+    __slots__ = ("name", "starts", "waiting_jobs", "topic_id")
     NAME_FIELD_NUMBER: _ClassVar[int]
     STARTS_FIELD_NUMBER: _ClassVar[int]
+    WAITING_JOBS_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     name: str
     starts: _containers.RepeatedCompositeFieldContainer[PartitionOffset]
+    waiting_jobs: WaitingChoice
     topic_id: int
-    def __init__(self, name: _Optional[str] = ..., starts: _Optional[_Iterable[_Union[PartitionOffset, _Mapping]]] = ..., topic_id: _Optional[int] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., starts: _Optional[_Iterable[_Union[PartitionOffset, _Mapping]]] = ..., waiting_jobs: _Optional[_Union[WaitingChoice, str]] = ..., topic_id: _Optional[int] = ...) -> None: ...
 
 class RedactRequest(_message.Message):
     __slots__ = ("name", "records", "topic_id", "key", "erases_tombstone", "tombstoned_key")
@@ -1701,12 +1714,14 @@ class CommitOffsetsRequest(_message.Message):
     def __init__(self, group: _Optional[str] = ..., offsets: _Optional[_Iterable[_Union[GroupOffset, _Mapping]]] = ...) -> None: ...
 
 class SeekGroupRequest(_message.Message):
-    __slots__ = ("group", "offsets")
+    __slots__ = ("group", "offsets", "waiting_jobs")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    WAITING_JOBS_FIELD_NUMBER: _ClassVar[int]
     group: str
     offsets: _containers.RepeatedCompositeFieldContainer[GroupOffset]
-    def __init__(self, group: _Optional[str] = ..., offsets: _Optional[_Iterable[_Union[GroupOffset, _Mapping]]] = ...) -> None: ...
+    waiting_jobs: WaitingChoice
+    def __init__(self, group: _Optional[str] = ..., offsets: _Optional[_Iterable[_Union[GroupOffset, _Mapping]]] = ..., waiting_jobs: _Optional[_Union[WaitingChoice, str]] = ...) -> None: ...
 
 class ConfigureGroupRequest(_message.Message):
     __slots__ = ("group", "settings", "dead_letters", "kind")
@@ -1721,30 +1736,34 @@ class ConfigureGroupRequest(_message.Message):
     def __init__(self, group: _Optional[str] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ..., dead_letters: _Optional[str] = ..., kind: _Optional[_Union[_entry_pb2.GroupKind, str]] = ...) -> None: ...
 
 class OpenDelaysRequest(_message.Message):
-    __slots__ = ("group", "settings", "dead_letters", "in_own_topic")
+    __slots__ = ("group", "settings", "dead_letters", "job_topic", "in_own_topic")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
+    JOB_TOPIC_FIELD_NUMBER: _ClassVar[int]
     IN_OWN_TOPIC_FIELD_NUMBER: _ClassVar[int]
     group: str
     settings: _entry_pb2.GroupSettings
     dead_letters: str
+    job_topic: str
     in_own_topic: bool
-    def __init__(self, group: _Optional[str] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ..., dead_letters: _Optional[str] = ..., in_own_topic: bool = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., settings: _Optional[_Union[_entry_pb2.GroupSettings, _Mapping]] = ..., dead_letters: _Optional[str] = ..., job_topic: _Optional[str] = ..., in_own_topic: bool = ...) -> None: ...
 
 class CancelJobRequest(_message.Message):
-    __slots__ = ("group", "topic", "partition", "offset", "topic_id")
+    __slots__ = ("group", "topic", "partition", "offset", "topic_id", "request_id")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     group: str
     topic: str
     partition: int
     offset: int
     topic_id: int
-    def __init__(self, group: _Optional[str] = ..., topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., topic_id: _Optional[int] = ...) -> None: ...
+    request_id: int
+    def __init__(self, group: _Optional[str] = ..., topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., topic_id: _Optional[int] = ..., request_id: _Optional[int] = ...) -> None: ...
 
 class CancelJobResponse(_message.Message):
     __slots__ = ("cancelled", "token")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
 from operator import attrgetter
@@ -127,6 +127,14 @@ class Part:
 
     def reconfigure_topic(self, topic_id: int, context: Context) -> None:
         """Handle a change of a topic's settings."""
+
+    def prepare_starts(
+        self,
+        starts: Sequence[entry_pb2.TopicStart],
+        dropped: Sequence[entry_pb2.TopicStart],
+        context: Context,
+    ) -> None:
+        """Act before start offsets move. `dropped` are the offsets before which no waiting job is spared."""
 
     def advance_starts(self, topic_ids: Collection[int], context: Context) -> None:
         """React to a trim of these topics: discard any state that refers to their deleted records."""

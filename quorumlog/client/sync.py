@@ -43,6 +43,7 @@ from quorumlog.client.admin.describe_groups import (
     Group,
     GroupSummary,
 )
+from quorumlog.client.admin.slips import WaitingJobs
 from quorumlog.client.admin.tiering import OffsetRange, TieringStatus
 from quorumlog.client.admin.topic_limits import Cleanup
 from quorumlog.client.admin.trims import TrimPlan
@@ -2101,8 +2102,8 @@ class Client(Surface):
     ) -> bool:
         """Cancel a queue's job at the position that send() returned, whether it is ready, delayed or running.
 
-        Returns False if it was already completed or cancelled, perhaps by a retry of this call. The record
-        stays in its topic, for other queues. Raises UnknownGroup, UnknownTopic, InvalidRequest.
+        Returns False if it was already completed, or cancelled by another call. The record stays in its
+        topic, for other queues. Raises UnknownGroup, UnknownTopic, InvalidRequest.
 
         `topic_id`: raise TopicReplaced if the topic has been recreated since it had this id.
         """
@@ -2335,6 +2336,7 @@ class Client(Surface):
         *,
         partition: int | None = None,
         dry_run: Literal[False] = False,
+        waiting_jobs: WaitingJobs | None = None,
     ) -> Topic: ...
 
     @overload
@@ -2344,11 +2346,23 @@ class Client(Surface):
 
     @overload
     def trim_topic(
-        self, name: str, before: Start | TrimPlan, *, partition: int | None = None, dry_run: bool
+        self,
+        name: str,
+        before: Start | TrimPlan,
+        *,
+        partition: int | None = None,
+        dry_run: bool,
+        waiting_jobs: WaitingJobs | None = None,
     ) -> Topic | TrimPlan: ...
 
     def trim_topic(
-        self, name: str, before: Start | TrimPlan, *, partition: int | None = None, dry_run: bool = False
+        self,
+        name: str,
+        before: Start | TrimPlan,
+        *,
+        partition: int | None = None,
+        dry_run: bool = False,
+        waiting_jobs: WaitingJobs | None = None,
     ) -> Topic | TrimPlan:
         """Delete the records before a position, in one partition or in all, and return the topic.
 
@@ -2358,10 +2372,16 @@ class Client(Surface):
         a mistake raises InvalidRequest: a negative age, a time in the future or without a zone, an offset
         beyond the end, and an offset without `partition` if the topic has several.
         `dry_run`: delete nothing, and return a TrimPlan. Pass that as `before` to delete exactly its records.
+        `waiting_jobs`: "keep" or "drop" the jobs among those records that wait until they are due or for a
+        retry. A trim up to a queue's offset keeps them. One beyond it, or to "latest", that meets any and has
+        no choice raises InvalidRequest with their number, and deletes nothing.
         Raises UnknownTopic, or TopicReplaced if the topic of a plan has been recreated.
         """
         return self._thread.run(
-            self._client.trim_topic(name, before, partition=partition, dry_run=dry_run), _writes(self._client)
+            self._client.trim_topic(
+                name, before, partition=partition, dry_run=dry_run, waiting_jobs=waiting_jobs
+            ),
+            _writes(self._client),
         )
 
     def redact(self, name: str, partition: int, offset: int, *, topic_id: int | None = None) -> Topic:
@@ -2490,7 +2510,12 @@ class Client(Surface):
         )
 
     def seek_group(
-        self, name: str, to: Start | Offsets, *, topics: Iterable[str] | None = None
+        self,
+        name: str,
+        to: Start | Offsets,
+        *,
+        topics: Iterable[str] | None = None,
+        waiting_jobs: WaitingJobs | None = None,
     ) -> dict[TopicPartition, int]:
         """Reset a group's offsets, even while it is active, and return them. Raises UnknownGroup.
 
@@ -2501,8 +2526,14 @@ class Client(Surface):
         A position that is probably a mistake raises InvalidRequest: a negative age, a time in the future or
         without a zone, an offset beyond the end, and one offset for several partitions. "latest" skips all
         records.
+
+        `waiting_jobs`: "keep" or "drop" the jobs of a queue that lie before the new offsets, and wait until
+        they are due or for a retry. A backward seek keeps them. A forward seek that meets any, and has no
+        choice, raises InvalidRequest with their number and changes nothing.
         """
-        return self._thread.run(self._client.seek_group(name, to, topics=topics), _writes(self._client))
+        return self._thread.run(
+            self._client.seek_group(name, to, topics=topics, waiting_jobs=waiting_jobs), _writes(self._client)
+        )
 
     def group_offsets_at(
         self, name: str, to: Start, *, topics: Iterable[str] | None = None

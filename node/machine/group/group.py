@@ -286,7 +286,7 @@ class Group:
         for number, settled in ownership.settled.items():
             lags[number] -= settled.done_count
         for number, waiting in ownership.timers.waiting.items() if ownership.timers is not None else ():
-            lags[number] += waiting.due
+            lags[number] += waiting.ready
         return lags
 
     def bump_epoch(self, context: Context | TopicChange, changes: int = 1) -> None:

@@ -1,15 +1,18 @@
 """Moves a queue's jobs between their partitions and their timers, and cancels them.
 
 This is the one place that decides what a waiting job is: a job of its own partition. A timer only names it.
-When the timer ends, the job is *reopened* at its own offset, unless a seek, a trim or a cancellation has
+When the timer ends, the job is *reopened* at its own offset, unless something that names it has
 ended it meanwhile. So subscriptions, weights, acknowledgements and redactions need no rule for such jobs.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from quorumlog.node.machine.feature_level import FeatureLevel
+from quorumlog.node.machine.group import waiting_jobs
+from quorumlog.node.machine.group.assignments import first_offset
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.groups import Groups
 from quorumlog.node.machine.group.job_acks import MAX_SETTLED
@@ -24,9 +27,10 @@ from quorumlog.proto.delays import READY, timer_topic_of
 from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 
-# Cancelled jobs in a backlog are out-of-order acknowledgements. The leader stops at half of MAX_SETTLED.
+# Below level 9, cancelled jobs in a backlog are runs. The leader stops at half of MAX_SETTLED.
 MAX_SCATTERED: Final = 3 * MAX_SETTLED // 8
-MAX_CANCELLED: Final = 65_536  # timers of one topic and queue; the leader drops them long before
+MAX_CANCELLED: Final = 65_536  # unlisted timers of one topic and queue; the leader drops them long before
+CANCELLATIONS_KEPT: Final = 16_384  # at least, for each topic and queue, so that their retries are recognized
 
 
 class JobChange(NamedTuple):
@@ -56,13 +60,46 @@ class JobMoves(Part):
     def __init__(self, parts: Parts) -> None:
         self._groups = parts[Groups]
         self._topics = parts[Topics]
+        self._level = parts[FeatureLevel]
         self.changes: list[JobChange] | None = None  # collected only while a leader's dispatchers need them
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        return {"move_jobs": Handler(self._check, self._apply, CommandPosition.CHANGE, Feature.JOB_TIMERS)}
+        later = dict.fromkeys(("lists", "request_id", "ends_unlisted"), Feature.WAITING_JOBS)
+        return {
+            "move_jobs": Handler(self._check, self._apply, CommandPosition.CHANGE, Feature.JOB_TIMERS, later)
+        }
+
+    def prepare_starts(
+        self,
+        starts: Sequence[entry_pb2.TopicStart],
+        dropped: Sequence[entry_pb2.TopicStart],
+        context: Context,
+    ) -> None:
+        """Delete the waiting jobs that a trim names, and spare the failed ones that it would pass."""
+        if not self._level.has(Feature.WAITING_JOBS):
+            return
+        named = set()
+        for group, topic_id, number, end in self._spared_in(dropped):
+            named.add((topic_id, number))
+            if deleted := waiting_jobs.drop_spared(group.topics[topic_id], number, end):
+                self._report(group, JobChange(group.group_id, topic_id, number, deleted=deleted), context)
+        for group, topic_id, number, end in self._spared_in(starts):
+            if (topic_id, number) not in named:
+                waiting_jobs.spare_failed(group.topics[topic_id], number, end, context.time_ms)
+                self._groups.change(group, moves=False)
+
+    def _spared_in(self, starts: Sequence[entry_pb2.TopicStart]) -> Iterator[tuple[Group, int, int, int]]:
+        """Yield each queue, topic id and partition that may have spared jobs, with its offset in `starts`."""
+        for each in starts:
+            for group in sorted(self._groups.queues_of(each.topic_id), key=lambda group: group.group_id):
+                for number in waiting_jobs.partitions_with_spared(group.topics[each.topic_id]):
+                    if number < len(each.start_offsets) and each.start_offsets[number]:
+                        yield group, each.topic_id, number, each.start_offsets[number]
 
     def advance_starts(self, topic_ids: Collection[int], context: Context) -> None:
-        """Drop the reopened jobs that a trim has deleted. They lie before the queue's offset."""
+        """Below level 9, drop the reopened jobs that a trim has deleted."""
+        if self._level.has(Feature.WAITING_JOBS):
+            return
         for topic in filter(None, map(self._topics.with_id, topic_ids)):
             for group in sorted(self._groups.queues_of(topic.topic_id), key=lambda each: each.group_id):
                 ownership = group.topics[topic.topic_id]
@@ -95,29 +132,27 @@ class JobMoves(Part):
         ):
             return _outdated("the timers have moved")
         for each in move.partitions:
-            if refused := _why_not(each, ownership, topic):
+            if refused := _why_not(each, ownership, topic, lists=move.lists):
                 return refused
         return found
 
     def _apply(self, move: entry_pb2.MoveJobs, found: _Finding, context: Context) -> JobsMoved:
         group, topic, lanes = found
         if move.begins:
-            self._begin(group, topic, context)
+            self._begin(group, topic, context, obeys_start=move.lists)
             return JobsMoved()
         ownership = group.topics[move.topic_id]
         ownership.redriven += move.redriven
+        if move.request_id:
+            ownership.cancellations.append(move.request_id)
+            if len(ownership.cancellations) == 2 * CANCELLATIONS_KEPT:
+                del ownership.cancellations[:CANCELLATIONS_KEPT]
         if lanes is not None and ownership.timers is None:
             ownership.timers = Timers()
         for each in move.partitions:
-            change = JobChange(move.group_id, move.topic_id, each.partition, [*each.parked, *each.cancelled])
-            if change.closed:
-                _close(ownership, each.partition, change.closed, context.time_ms)
-            if ownership.timers is not None:
-                waiting = ownership.timers.waiting.setdefault(each.partition, Waiting())
-                ended = _count(each, waiting, is_due=move.lane == READY)
-                change = _reopen(change, ended, ownership, topic, context.time_ms)
-                if not (waiting.count or waiting.cancelled):
-                    del ownership.timers.waiting[each.partition]
+            change = (_move_listed if move.lists else _move_unlisted)(
+                move, each, ownership, topic, context.time_ms
+            )
             for offset in (*each.cancelled, *each.cancelled_timers):
                 place = {"topic_id": move.topic_id, "partition": each.partition, "partitions": 1}
                 group.add_event(context, "cancelled", **place, reason=f"offset {offset}")
@@ -125,17 +160,25 @@ class JobMoves(Part):
         if lanes is not None and ownership.timers is not None:
             if move.read_until:
                 ownership.timers.heads[move.lane] = move.read_until
-            ownership.timers.end_move([each.next_offset for each in lanes.partitions])
+            for number, waiting in list(ownership.timers.waiting.items()) if move.ends_unlisted else ():
+                waiting.forget_unlisted()
+                if not waiting:
+                    del ownership.timers.waiting[number]
+            lost = ownership.timers.end_move([each.next_offset for each in lanes.partitions])
+            for number in sorted(number for number, each in lost.items() if each.listed):
+                change = JobChange(move.group_id, move.topic_id, number, deleted=lost[number].listed)
+                self._report(group, change, context)
         self._groups.change(group, moves=False)
         return JobsMoved()
 
-    def _begin(self, group: Group, topic: Topic, context: Context) -> None:
-        """Let the queue begin at the start of each partition in which it has no offset yet."""
+    def _begin(self, group: Group, topic: Topic, context: Context, *, obeys_start: bool) -> None:
+        """Give the queue an offset in each partition in which it has none yet."""
         self._groups.add_topics(group, [topic.topic_id])
         ownership = group.topics[topic.topic_id]
         for number, partition in enumerate(topic.partitions):
             if ownership.offset(number) is None:
-                ownership.set_offset(number, partition.start_offset, context.time_ms)
+                first = first_offset(group, topic, number, 0) if obeys_start else partition.start_offset
+                ownership.set_offset(number, first, context.time_ms)
                 ownership.grant(number, 0, context.stamp)
         group.bump_epoch(context)
         self._groups.change(group)
@@ -149,13 +192,22 @@ class JobMoves(Part):
             self.changes.append(change)
 
 
-def _why_not(moved: entry_pb2.MovedJobs, ownership: Ownership, topic: Topic) -> Refused | None:
+def _why_not(
+    moved: entry_pb2.MovedJobs, ownership: Ownership, topic: Topic, *, lists: bool
+) -> Refused | None:
     """Return a refusal if the leader has decided on a state that has changed since, or that is full."""
     number = moved.partition
     if ownership.granted_at[number] != moved.granted_at:
         return _outdated("the queue's offset was reset")
-    if not all(ownership.is_open(number, offset) for offset in (*moved.parked, *moved.cancelled)):
+    if not all(
+        ownership.is_open(number, offset) for offset in (*moved.parked, *moved.cancelled, *moved.foreign)
+    ):
         return _outdated("the job was completed")
+    if lists:
+        listed = ownership.waiting(number).listed
+        return (
+            None if all(each in listed for each in moved.cancelled_timers) else _outdated("the job has moved")
+        )
     if moved.cancelled and len(ownership.settled.get(number, ())) >= MAX_SCATTERED:
         problem = f"{topic.name}/{number} has {MAX_SCATTERED} jobs that are cancelled or done out of order"
         return table_full("queue_acks", f"{problem}: retry when the workers have passed them")
@@ -166,6 +218,82 @@ def _why_not(moved: entry_pb2.MovedJobs, ownership: Ownership, topic: Topic) -> 
         if sum(len(each.cancelled) for each in waiting.values()) >= MAX_CANCELLED:
             return Refused(Reason.BUSY, "the timers of cancelled jobs are still being dropped; retry")
     return None
+
+
+def _move_listed(
+    move: entry_pb2.MoveJobs, moved: entry_pb2.MovedJobs, ownership: Ownership, topic: Topic, time_ms: int
+) -> JobChange:
+    number, start = moved.partition, topic.partitions[moved.partition].start_offset
+    settled, closed = ownership.settled.get(number) or Settled(), [*moved.parked, *moved.cancelled]
+    expired = [each for each in moved.expired if each < start and each in settled.reopened]
+    if passed := [*closed, *moved.foreign, *expired]:
+        ownership.set_offset(number, settled.pass_over(ownership.offset(number) or 0, passed), time_ms)
+    reopened = []
+    if ownership.timers is not None:
+        waiting = ownership.timers.waiting.setdefault(number, Waiting())
+        expired += _adopt(moved.adopted, waiting, start, is_due=move.lane == READY)
+        for each in _end_listed(moved, waiting):
+            if not settled.is_open(each.offset, ownership.offset(number) or 0):
+                _open(settled, each, each.ready_ms if each.attempts else each.ready_ms or time_ms, time_ms)
+                reopened.append(each.offset)
+        if not waiting:
+            del ownership.timers.waiting[number]
+    ownership.keep(number, settled)
+    return JobChange(move.group_id, move.topic_id, number, closed, reopened, expired)
+
+
+def _adopt(offsets: Sequence[int], waiting: Waiting, start: int, *, is_due: bool) -> list[int]:
+    """List the jobs of unlisted timers. Return those that were deleted before."""
+    deleted = []
+    for offset in offsets:
+        if offset in waiting.cancelled:
+            waiting.cancelled.remove(offset)
+            waiting.ended.add(offset)
+            continue
+        waiting.count = max(0, waiting.count - 1)
+        waiting.due = min(waiting.count, max(0, waiting.due - is_due))
+        (waiting.ended if offset < start else waiting.listed).add(offset)
+        deleted += [offset] * (offset < start)
+    return deleted
+
+
+def _end_listed(moved: entry_pb2.MovedJobs, waiting: Waiting) -> list[entry_pb2.EndedTimer]:
+    """Note a partition's new, cancelled and ended timers. Return the ended ones whose jobs still wait."""
+    for offset in moved.revived:
+        waiting.ended.discard(offset)
+    for offset in (*moved.parked, *moved.revived):
+        waiting.listed.add(offset)
+    for offset in moved.cancelled_timers:
+        waiting.end(offset, offset + 1)
+    for offset in moved.due:
+        if offset in waiting.listed:
+            waiting.listed_due.add(offset)
+    ended = []
+    for each in moved.ended:
+        if not waiting.ended.discard(each.offset) and waiting.listed.discard(each.offset):
+            waiting.listed_due.discard(each.offset)
+            ended.append(each)
+    return ended
+
+
+def _open(settled: Settled, timer: entry_pb2.EndedTimer, ready_ms: int, time_ms: int) -> None:
+    settled.reopened[timer.offset] = ready_ms
+    if timer.attempts:
+        settled.failed[timer.offset] = Failure(timer.attempts, 0, time_ms)
+
+
+def _move_unlisted(
+    move: entry_pb2.MoveJobs, moved: entry_pb2.MovedJobs, ownership: Ownership, topic: Topic, time_ms: int
+) -> JobChange:
+    change = JobChange(move.group_id, move.topic_id, moved.partition, [*moved.parked, *moved.cancelled])
+    if change.closed:
+        _close(ownership, moved.partition, change.closed, time_ms)
+    if ownership.timers is not None:
+        waiting = ownership.timers.waiting.setdefault(moved.partition, Waiting())
+        change = _reopen(change, _count(moved, waiting, is_due=move.lane == READY), ownership, topic, time_ms)
+        if not waiting:
+            del ownership.timers.waiting[moved.partition]
+    return change
 
 
 def _close(ownership: Ownership, number: int, offsets: Collection[int], time_ms: int) -> None:
@@ -202,9 +330,7 @@ def _reopen(
     settled, reopened = ownership.settled.get(number) or Settled(), []
     for each in ended:
         if each.offset >= start and not settled.is_open(each.offset, ownership.offset(number) or 0):
-            settled.reopened[each.offset] = each.ready_ms if each.attempts else time_ms
-            if each.attempts:
-                settled.failed[each.offset] = Failure(each.attempts, 0, time_ms)
+            _open(settled, each, each.ready_ms if each.attempts else time_ms, time_ms)
             reopened.append(each.offset)
     ownership.keep(number, settled)
     return change._replace(reopened=reopened, deleted=[each.offset for each in ended if each.offset < start])

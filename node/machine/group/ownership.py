@@ -31,6 +31,7 @@ class Ownership:
     __slots__ = (
         *_COLUMNS,
         "assignment_epochs",
+        "cancellations",
         "dead",
         "expired",
         "gap_starts",
@@ -62,6 +63,7 @@ class Ownership:
         self.expired = 0
         self.redriven = 0  # `dead` still has them, because a metric's counter must not fall
         self.timers: Timers | None = None  # of a queue, from its first timer on
+        self.cancellations = array("Q")  # the ids of a queue's last requests that have cancelled a job
 
     def __len__(self) -> int:
         return len(self.owners)
@@ -85,6 +87,11 @@ class Ownership:
         committed, settled = self.offset(partition) or 0, self.settled.get(partition)
         return offset >= committed if settled is None else settled.is_open(offset, committed)
 
+    def is_spared(self, partition: int, offset: int) -> bool:
+        """Return whether an open job has failed or was reopened; see waiting_jobs.py."""
+        settled = self.settled.get(partition)
+        return settled is not None and (offset in settled.failed or offset in settled.reopened)
+
     def keep(self, partition: int, settled: Settled) -> None:
         """Store a partition's job outcomes, unless there are none."""
         if settled:
@@ -97,7 +104,7 @@ class Ownership:
         return _NOBODY if self.timers is None else self.timers.waiting.get(partition, _NOBODY)
 
     def forget_jobs(self, partition: int) -> None:
-        """After a seek, forget the outcomes of a queue's jobs. Their timers are dropped when they move."""
+        """After a seek below feature level 9, forget the outcomes and the timers of a queue's jobs."""
         self.settled.pop(partition, None)
         if self.timers is not None:
             self.timers.waiting.pop(partition, None)
@@ -161,6 +168,7 @@ class Ownership:
         copied.assignment_epochs = self.assignment_epochs[:]
         copied.gap_starts = self.gap_starts[:]
         copied.dead, copied.expired, copied.redriven = self.dead, self.expired, self.redriven
+        copied.cancellations = self.cancellations[:]
         copied.timers = self.timers and self.timers.copy()
         return copied
 
@@ -182,6 +190,7 @@ class Ownership:
             redriven=self.redriven,
             expired=self.expired,
             timers=None if self.timers is None else self.timers.to_state(),
+            cancellations=self.cancellations.tolist(),
             **columns,
         )
 
@@ -200,5 +209,6 @@ class Ownership:
         made.assignment_epochs = array("I", state.assignment_epochs)
         made.gap_starts = array("Q", state.gap_starts)
         made.dead, made.expired, made.redriven = state.dead, state.expired, state.redriven
+        made.cancellations = array("Q", state.cancellations)
         made.timers = Timers.of(state.timers) if state.HasField("timers") else None
         return made

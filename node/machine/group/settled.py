@@ -5,11 +5,14 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, pairwise
-from typing import NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
+from quorumlog.node.machine.group.offset_set import NO_END, OffsetSet
 from quorumlog.proto import entry_pb2
 
 Run: TypeAlias = tuple[int, int]  # first offset, and the one after the last
+
+FEW_RUNS: Final = 256  # a part of the log's format: see Settled.passed
 
 
 class Failure(NamedTuple):
@@ -25,9 +28,12 @@ class Settled:
 
     Done jobs are stored as *runs*: sorted, non-adjacent offset ranges. No job is both done and failed. A job
     in `reopened` is open, even within a run or before the committed offset, because its timer has ended.
+
+    Jobs that get a timer or are cancelled may be scattered over any backlog. Beyond a few runs they are in
+    `passed`, which has no limit.
     """
 
-    __slots__ = ("_ends", "_firsts", "failed", "reopened")
+    __slots__ = ("_ends", "_firsts", "failed", "passed", "reopened")
 
     def __init__(self, runs: Iterable[Run] = (), failed: Iterable[tuple[int, Failure]] = ()) -> None:
         self._firsts: list[int] = []
@@ -37,6 +43,10 @@ class Settled:
             self._ends.append(end)
         self.failed: dict[int, Failure] = dict(failed)
         self.reopened: dict[int, int] = {}  # by offset: the time from which its age counts; 0: its append
+        self.passed = OffsetSet()  # disjoint from the runs
+
+    def __bool__(self) -> bool:
+        return bool(self._firsts or self.failed or self.reopened or self.passed)
 
     def __len__(self) -> int:
         """Return the number of ranges of completed jobs plus the number of failed and reopened jobs."""
@@ -50,7 +60,7 @@ class Settled:
     @property
     def done_count(self) -> int:
         """The completed jobs after the committed offset, less all reopened ones. It can be negative."""
-        return sum(self._ends) - sum(self._firsts) - len(self.reopened)
+        return sum(self._ends) - sum(self._firsts) + len(self.passed) - len(self.reopened)
 
     @property
     def last_end(self) -> int:
@@ -63,20 +73,27 @@ class Settled:
 
     def count_below(self, offset: int) -> int:
         """Return how many of the jobs that were completed out of order lie before this offset."""
-        return sum(min(end, offset) - first for first, end in self.runs if first < offset)
+        in_runs = sum(min(end, offset) - first for first, end in self.runs if first < offset)
+        return in_runs + self.passed.count(0, offset)
 
     def is_done(self, offset: int) -> bool:
         return offset < self.done_until(offset)
 
     def done_until(self, offset: int) -> int:
         """Return the first offset at or after `offset` whose job is not completed."""
-        number = bisect_right(self._firsts, offset) - 1
-        return max(offset, self._ends[number]) if number >= 0 else offset
+        while True:
+            number = bisect_right(self._firsts, offset) - 1
+            offset = max(offset, self._ends[number]) if number >= 0 else offset
+            if not self.passed or offset not in self.passed:
+                return offset
+            offset = self.passed.end_of_run(offset)
 
     def next_done(self, offset: int) -> int | None:
         """Return the start of the next range of completed jobs after `offset`, or None."""
         number = bisect_right(self._firsts, offset)
-        return self._firsts[number] if number < len(self._firsts) else None
+        first = self._firsts[number] if number < len(self._firsts) else NO_END
+        first = min(first, self.passed.first_from(offset + 1)) if self.passed else first
+        return None if first == NO_END else first
 
     def overlaps(self, run: Run) -> bool:
         """Return whether any job in the offset range `run` is completed."""
@@ -86,6 +103,8 @@ class Settled:
     def add(self, run: Run) -> None:
         """Mark the jobs in the offset range `run` as completed."""
         first, end = run
+        if self.passed:  # so that it can join the next run
+            self.passed.cut(first, end := self.passed.end_of_run(end))
         low, high = bisect_left(self._ends, first), bisect_right(self._firsts, end)
         if low < high:
             first, end = min(first, self._firsts[low]), max(end, self._ends[high - 1])
@@ -93,12 +112,30 @@ class Settled:
         self._ends[low:high] = [end]
         self._forget_failures(*run)
 
+    def pass_over(self, committed: int, offsets: Iterable[int]) -> int:
+        """Like complete(), for open jobs that may be scattered over any backlog."""
+        for offset in offsets:
+            joins = (
+                offset - 1 in self._last_run_before(offset)
+                or offset in self.failed
+                or offset in self.reopened
+            )
+            if joins or len(self) < FEW_RUNS:
+                committed = self.complete(committed, [(offset, offset + 1)])
+            else:
+                self.passed.add(offset)
+        return self.advance(committed)
+
+    def _last_run_before(self, offset: int) -> range:
+        number = bisect_left(self._firsts, offset) - 1
+        return range(self._firsts[number], self._ends[number]) if number >= 0 else range(0)
+
     def complete(self, committed: int, runs: Iterable[Run]) -> int:
         """Mark the jobs in these ranges as completed, and return the queue's new committed offset."""
         for first, end in runs:
             if self.reopened:
                 self.close(first, end)
-            if end > committed:
+            if end > committed and not (self.passed and self.passed.end_of_run(first) >= end):
                 self.add((max(first, committed), end))
         return self.advance(committed)
 
@@ -113,13 +150,17 @@ class Settled:
     def advance(self, offset: int) -> int:
         """Advance a queue's committed offset past consecutive completed jobs, and return the new offset."""
         reached = self.done_until(offset)
-        below = bisect_right(self._firsts, offset)
+        if self.passed:
+            self.passed.cut(0, reached)
+        below = bisect_right(self._firsts, reached)
         del self._firsts[:below], self._ends[:below]
         return reached
 
     def lift(self, start: int) -> int:
         """Forget the jobs before a trimmed partition's new start; return the queue's new committed offset."""
-        self._forget_failures(0, start)
+        self.failed = {
+            each: kept for each, kept in self.failed.items() if each >= start or each in self.reopened
+        }
         return self.advance(start)
 
     def fail(self, offset: int, failure: Failure, committed: int = 0) -> None:
@@ -130,7 +171,7 @@ class Settled:
 
     def copy(self) -> Settled:
         copied = Settled(self.runs, self.failed.items())
-        copied.reopened = dict(self.reopened)
+        copied.reopened, copied.passed = dict(self.reopened), self.passed.copy()
         return copied
 
     def to_state(self, offset: int) -> entry_pb2.SettledRecords:
@@ -139,6 +180,7 @@ class Settled:
             runs=lengths_of(offset, self.runs),
             failed=failed_records(self.failed.items()),
             reopened=self.reopened,
+            passed=self.passed.to_state(),
         )
 
     @classmethod
@@ -148,7 +190,7 @@ class Settled:
             (each.offset, Failure(each.attempts, each.delay_ms, each.since_ms)) for each in state.failed
         ]
         made = cls(runs_of(offset, [0, *state.runs]), failed)
-        made.reopened = dict(state.reopened)
+        made.reopened, made.passed = dict(state.reopened), OffsetSet.of(state.passed)
         return made
 
     def _forget_failures(self, first: int, end: int) -> None:

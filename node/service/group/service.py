@@ -28,6 +28,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import WAIT_S
 from quorumlog.node.requests.call import Call, Caller, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.authorization import hiding_names, require_queue_topics, sees_topic
+from quorumlog.node.service.group.queue.deletions import Deletions
 from quorumlog.node.service.group.queue.inspection import QueueInspection
 from quorumlog.node.service.group.requests import group_named, offsets_of, require_dead_letters, settings_of
 from quorumlog.node.service.group.subscribers import Subscribers
@@ -51,8 +52,14 @@ class GroupService:
     """Serves group requests. The leader makes changes; any node serves reads from its own state."""
 
     def __init__(
-        self, raft_group: RaftGroup, router: WriteRouter, queues: QueueInspection, subscribers: Subscribers
+        self,
+        raft_group: RaftGroup,
+        router: WriteRouter,
+        queues: QueueInspection,
+        subscribers: Subscribers,
+        deletions: Deletions,
     ) -> None:
+        self._deletions = deletions
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._router = router
@@ -252,8 +259,13 @@ class GroupService:
         offsets = [each for each in offsets if not self._repeats_hidden_jobs(group, each)]
         if not offsets:
             return True
+        for each in offsets if group.kind == entry_pb2.GROUP_QUEUE else ():
+            place = self._raft_group.reader.place(each.topic, each.partition, each.topic_id)
+            end = min(each.offset, place.partition.next_offset)
+            await self._deletions.confirm(place, end, request.waiting_jobs, group)
         mark = f"{SOUGHT}{(self._machine.applied_index + 1) << STAMP_BITS}"
         seek = entry_pb2.SeekGroup(group_id=group.group_id, topics=offsets_of(offsets))
+        seek.drops_waiting = request.waiting_jobs == pb.WAITING_DROP and self._deletions.spares
         commits = _marking(group, offsets, mark)
         marking = [propose_all(self._raft_group, commits, left_s, call.owner)] if commits else []
         operation = entry_pb2.Operation(seek_group=seek)
@@ -396,7 +408,7 @@ def _describe_offset(described: service_pb2.GroupPartition, ownership: Ownership
     if ownership.pending[partition] != NO_ONE:
         described.next_member_id = ownership.pending[partition]
     waiting = ownership.waiting(partition)
-    described.timers, described.reopened = waiting.count - waiting.due, waiting.due
+    described.timers, described.reopened = waiting.delayed, waiting.ready
     if settled := ownership.settled.get(partition):
         described.reopened += len(settled.reopened)
         described.done, described.failed = settled.done_count + len(settled.reopened), len(settled.failed)

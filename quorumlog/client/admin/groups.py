@@ -16,7 +16,7 @@ from quorumlog.client.admin.describe_groups import (
     lanes_of,
     wire_offsets,
 )
-from quorumlog.client.admin.slips import check_offset, parse_position
+from quorumlog.client.admin.slips import WaitingJobs, check_offset, parse_position, waiting_choice
 from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.surface import Surface
 from quorumlog.client.base.topic_partition import Offsets, TopicPartition, parse_partition
@@ -52,7 +52,12 @@ class AsyncGroupAdmin(Surface):
         return group_of(await self._connection.call(request))
 
     async def seek_group(
-        self, name: str, to: Start | Offsets, *, topics: Iterable[str] | None = None
+        self,
+        name: str,
+        to: Start | Offsets,
+        *,
+        topics: Iterable[str] | None = None,
+        waiting_jobs: WaitingJobs | None = None,
     ) -> dict[TopicPartition, int]:
         """Reset a group's offsets, even while it is active, and return them. Raises UnknownGroup.
 
@@ -63,10 +68,17 @@ class AsyncGroupAdmin(Surface):
         A position that is probably a mistake raises InvalidRequest: a negative age, a time in the future or
         without a zone, an offset beyond the end, and one offset for several partitions. "latest" skips all
         records.
+
+        `waiting_jobs`: "keep" or "drop" the jobs of a queue that lie before the new offsets, and wait until
+        they are due or for a retry. A backward seek keeps them. A forward seek that meets any, and has no
+        choice, raises InvalidRequest with their number and changes nothing.
         """
+        skips_all = not isinstance(to, Mapping) and parse_position(to, "to") == LATEST
+        choice = waiting_choice(waiting_jobs, skips_all=skips_all)
         offsets = to if isinstance(to, Mapping) else await self.group_offsets_at(name, to, topics=topics)
         request = arguments.request(service_pb2.SeekGroupRequest, group=name, offsets=wire_offsets(offsets))
-        if not isinstance(to, Mapping) and topics is None and parse_position(to, "to") == LATEST:
+        request.waiting_jobs = choice
+        if skips_all and topics is None and waiting_jobs != "keep":
             for lane in lanes_of(await self._current(name)):  # their jobs are skipped too
                 request.offsets.add(topic=lane.topic, partition=lane.partition, offset=lane.end)
         await self._connection.write(request)

@@ -9,12 +9,15 @@ import datetime as dt
 import time
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Final
+from typing import Final, Literal, TypeAlias
 
 from quorumlog.client.base.arguments import shown
 from quorumlog.client.base.errors import InvalidRequest, UnknownOption
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.consumer.starts import Start, StartAt, parse_start
+from quorumlog.proto import service_pb2
+
+WaitingJobs: TypeAlias = Literal["keep", "drop"]
 
 # The time may come from another host, such as a record's append time. `doctor` warns of a larger difference.
 _CLOCK_SKEW_MS: Final = 1_000
@@ -72,3 +75,12 @@ def check_offset(offset: int, ends: Mapping[TopicPartition, int], name: str, how
             f"{name}: offset {offset} belongs to one partition, but would apply to {len(ends)}",
             hint=f"{how_to_choose}; or pass a time, -N to keep the last N records, or {_ALL}",
         )
+
+
+def waiting_choice(waiting_jobs: WaitingJobs | None, *, skips_all: bool) -> service_pb2.WaitingChoice:
+    """Return what a seek or a trim tells the leader about waiting jobs. Raises UnknownOption."""
+    if waiting_jobs is None:
+        return service_pb2.WAITING_REFUSE if skips_all else service_pb2.WAITING_UNSPECIFIED
+    if waiting_jobs not in ("keep", "drop"):
+        raise UnknownOption(f'waiting_jobs: expected "keep" or "drop", got {shown(waiting_jobs)}')
+    return service_pb2.WAITING_KEEP if waiting_jobs == "keep" else service_pb2.WAITING_DROP

@@ -12,7 +12,7 @@ from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.connection.topic_ids import current_topic, replaced
 from quorumlog.client.consumer.offsets import freshness, look_up
-from quorumlog.client.consumer.starts import StartAt
+from quorumlog.client.consumer.starts import LATEST, StartAt
 from quorumlog.proto import service_pb2
 
 
@@ -22,6 +22,7 @@ class TrimPlan:
 
     topic: Topic  #: The topic as it was when the plan was made.
     offsets: Mapping[int, range]  #: The offsets to delete, by partition.
+    is_to_the_end: bool = False  #: Whether it was made for "latest".
 
     @property
     def records(self) -> int:
@@ -49,6 +50,7 @@ async def plan_trim(connection: Connection, name: str, where: StartAt, partition
     return TrimPlan(
         topic,
         {each.partition: range(each.start_offset, max(each.start_offset, stop)) for each, stop in pairs},
+        where == LATEST,
     )
 
 
@@ -63,10 +65,12 @@ async def check_plan(connection: Connection, plan: TrimPlan, name: str, partitio
         raise replaced(name)
 
 
-def trim_request(plan: TrimPlan) -> service_pb2.TrimTopicRequest:
+def trim_request(plan: TrimPlan, choice: service_pb2.WaitingChoice) -> service_pb2.TrimTopicRequest:
     """Return the request that applies a plan."""
     starts = [
         service_pb2.PartitionOffset(partition=number, offset=offsets.stop)
         for number, offsets in plan.offsets.items()
     ]
-    return service_pb2.TrimTopicRequest(name=plan.topic.name, starts=starts, topic_id=plan.topic.topic_id)
+    return service_pb2.TrimTopicRequest(
+        name=plan.topic.name, starts=starts, topic_id=plan.topic.topic_id, waiting_jobs=choice
+    )

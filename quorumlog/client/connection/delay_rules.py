@@ -19,28 +19,32 @@ class DelayRules:
 
     def __init__(self, call: Callable[..., Awaitable[Any]]) -> None:
         self._call = call
-        self._has_timers = False  # a feature level never falls
+        self._level = 0  # a feature level never falls
         self._retentions: dict[str, tuple[float, int]] = {}  # by topic: when it was read, and its value
 
     async def require_timers(self, what: str, deadline: Deadline | None = None) -> None:
         """Raise Unsupported at level 7, where a cluster of the last release would ignore a delay."""
-        if not self._has_timers:
+        if not await self._has(Feature.JOB_TIMERS, deadline):
+            raise errors.Unsupported(upgrade_advice(what, Feature.JOB_TIMERS.level, self._level))
+
+    async def _has(self, feature: Feature, deadline: Deadline | None) -> bool:
+        if not feature.is_in(self._level):
             request = service_pb2.StatusRequest(local=True)
-            level = (await self._call(request, to_leader=True, deadline=deadline)).feature_level
-            if not Feature.JOB_TIMERS.is_in(level):
-                raise errors.Unsupported(upgrade_advice(what, Feature.JOB_TIMERS.level, level))
-            self._has_timers = True
+            self._level = (await self._call(request, to_leader=True, deadline=deadline)).feature_level
+        return feature.is_in(self._level)
 
     async def check(self, topic: str, delay_ms: int, deadline: Deadline | None = None) -> None:
-        """Raise InvalidRequest if the topic's retention is shorter than the delay. Raises UnknownTopic."""
+        """Raise InvalidRequest if a leader of the last release could delete the job. Raises UnknownTopic."""
+        if Feature.WAITING_JOBS.is_in(self._level):
+            return
         read_s, retention_ms = self._retentions.get(topic, (float("-inf"), 0))
         if 0 < retention_ms <= delay_ms or time.monotonic() - read_s >= _VALID_S:
             request = service_pb2.DescribeTopicRequest(name=topic, consistency="CONSISTENCY_LINEARIZABLE")
             retention_ms = (await self._call(request, deadline=deadline)).topic.settings.retention_ms
             self._retentions[topic] = time.monotonic(), retention_ms
-        if 0 < retention_ms <= delay_ms:
+        if 0 < retention_ms <= delay_ms and not await self._has(Feature.WAITING_JOBS, deadline):
             problem = f"topic {topic} retains records for {retention_ms / 1000:g} s"
             raise errors.InvalidRequest(
                 f"delay: {problem}, so it would delete the job before it is due in {delay_ms / 1000:g} s",
-                hint="raise the topic's retention",
+                hint=f"raise the topic's retention, or the feature level to {Feature.WAITING_JOBS.level}",
             )

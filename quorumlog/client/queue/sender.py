@@ -38,7 +38,7 @@ class JobSender:
         self._options = options
         self._producer = producer
         self._opening = asyncio.Lock()
-        self._is_open = False
+        self._opened: set[str] = set()  # topics
 
     async def send(
         self,
@@ -81,9 +81,9 @@ class JobSender:
         return chosen
 
     async def _open(self, topic: str) -> None:
-        """Before the first delayed job, create the queue if it is missing. Raises Unsupported."""
+        """Before a topic's first delayed job, let the queue read it. Raises Unsupported."""
         async with self._opening:
-            if self._is_open:
+            if topic in self._opened:
                 return
             await self._connection.delays.require_timers("a delayed job")
             await self._connection.topics.partitions(topic, fresh=True)  # it exists
@@ -93,7 +93,8 @@ class JobSender:
                 settings=join.settings,
                 dead_letters=join.dead_letters,
                 in_own_topic=True,
+                job_topic=topic,
             )
             await self._connection.write(request)
             await apply_settings(self._connection, self._options)
-            self._is_open = True
+            self._opened.add(topic)

@@ -73,20 +73,29 @@ Values of --to:
     shell_complete=complete_files,
     help="read offsets in the format of `quorumlog group export`; pass - for stdin",
 )
+@click.option(
+    "--waiting-jobs",
+    type=click.Choice(["keep", "drop"]),
+    help="what happens to a queue's delayed jobs and retries before that position "
+    "(default: a backward seek keeps them, and a forward one is refused)",
+)
 @click.option("--execute", is_flag=True, help="apply the change (default: a dry run)")
 async def seek(options: Options) -> int:
     async with client_of(options) as client:
         offsets = await _wanted(client, options)
-        before = (await client.describe_group(options.group)).offsets
+        group = await client.describe_group(options.group)
+        before = group.offsets
         if not options.execute:
             await _check(client, offsets)
         moves = [offset - before.get(place, offset) for place, offset in offsets.items()]
         skipped, again = sum(max(0, each) for each in moves), sum(max(0, -each) for each in moves)
         print_info(f"{options.group}: {pluralize(skipped, 'record')} to skip, {again:,} to redeliver")
+        if group.queue is not None and group.queue.delayed and (skipped or _skips_everything(options)):
+            print_info(f"{pluralize(group.queue.delayed, 'job')} of the queue wait; see --waiting-jobs")
         if options.execute and _skips_everything(options):
-            offsets = await client.seek_group(options.group, "latest")  # with a queue's delayed jobs
+            offsets = await client.seek_group(options.group, "latest", waiting_jobs=options.waiting_jobs)
         elif options.execute:
-            await client.seek_group(options.group, offsets)
+            await client.seek_group(options.group, offsets, waiting_jobs=options.waiting_jobs)
     changes = [
         {"topic": place.topic, "partition": place.partition, "before": before.get(place), "offset": offset}
         for place, offset in sorted(offsets.items())

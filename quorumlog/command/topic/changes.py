@@ -210,6 +210,12 @@ async def add_partitions(options: Options) -> int:
     metavar="N",
     help="only this partition (default: all); required with an offset if the topic has several",
 )
+@click.option(
+    "--waiting-jobs",
+    type=click.Choice(["keep", "drop"]),
+    help="what happens to a queue's delayed jobs and retries before that position "
+    "(default: a trim up to the queue's offset keeps them, and a further one is refused)",
+)
 def trim(options: Options) -> int:
     """Delete the oldest records of a topic. They become unreadable at once."""
     from quorumlog.command.shell.offset_range import parse_place
@@ -235,7 +241,7 @@ async def _plan(before: Bound, options: Options) -> TrimPlan:
 
 async def _trim(plan: TrimPlan, options: Options) -> int:
     async with client_of(options) as client:
-        topic = await client.trim_topic(options.topic, plan)
+        topic = await client.trim_topic(options.topic, plan, waiting_jobs=options.waiting_jobs)
     if not print_structured(topic, options.output):
         print_result(f"{topic.name}: {pluralize(topic.records, 'record')} left")
     return 0

@@ -269,7 +269,7 @@ class Run:
 
     async def _seek_forward(self):
         async with self._lock:
-            await repeated(self._client.seek_group, QUEUE, "latest")
+            await repeated(self._client.seek_group, QUEUE, "latest", waiting_jobs="drop")
             topics = await self._queue_topics()
             for each in self._ledger.present():
                 if each.topic in topics:
@@ -289,8 +289,8 @@ class Run:
             chosen = self._random.choice(await self._partitions(topic))
             before = self._random.randint(chosen.start_offset, chosen.high_watermark)
             plan = await self._client.trim_topic(topic, before, partition=chosen.partition, dry_run=True)
-            await repeated(self._client.trim_topic, topic, plan)
-            for each in self._jobs_in(topic, chosen.partition, range(chosen.start_offset, before)):
+            await repeated(self._client.trim_topic, topic, plan, waiting_jobs="drop")
+            for each in self._jobs_in(topic, chosen.partition, range(before)):
                 each.erase("trimmed")
 
     async def _limit(self, name):

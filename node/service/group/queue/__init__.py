@@ -14,6 +14,7 @@
     private_jobs.py     appends a job that no reader but its queue sees
     hidden_jobs.py      HiddenJobs: moves the delayed jobs of feature level 7 to their own topics
     delay_service.py    DelayService: creates the queue of a delayed job
+    deletions.py        Deletions: keeps the cleaner, trims and seeks from losing a waiting job
     control.py          JobControl: cancels jobs, and redrives dead letters
     records.py          reads and encodes records for the others
     inspection.py       QueueInspection: describes a queue for operators

@@ -96,10 +96,11 @@ class JobControl:
             await lanes.begin()
         async with aclosing(lanes.find(place.number, [offset])) as timers:
             batch = found[0] if (found := await anext(timers, None)) else None
-        # The job may have been reopened during the search.
-        if is_found := batch is not None or lanes.ownership.is_open(place.number, offset):
-            await lanes.commit(_cancellation(lanes, place.number, offset, batch))
-        return pb.CancelJobResponse(cancelled=is_found, token=self._token).SerializeToString()
+        if move := _cancellation(lanes, place.number, offset, batch):  # it may have been reopened meanwhile
+            move.request_id = request.request_id if lanes.lists else 0
+            await lanes.commit(move)
+        is_cancelled = bool(move) or request.request_id in lanes.ownership.cancellations
+        return pb.CancelJobResponse(cancelled=is_cancelled, token=self._token).SerializeToString()
 
     async def _check_unread(self, group: Group, place: TopicPartition, offset: int) -> None:
         """Raise Refusal unless the queue will read a partition: a cancellation adds it to the queue."""
@@ -144,11 +145,14 @@ class JobControl:
         }
         for offset in sorted(offsets):
             may_be_delayed = offset < lanes.topic.delayed_ends.get(number, 0)
-            if (offset in begun or may_be_delayed) and lanes.ownership.is_open(number, offset):
-                await lanes.commit(_cancellation(lanes, number, offset))
+            is_known = offset in begun or lanes.ownership.is_spared(number, offset)
+            is_known = is_known or offset in lanes.ownership.waiting(number).listed
+            if (is_known or may_be_delayed) and (move := _cancellation(lanes, number, offset)):
+                await lanes.commit(move)
         async with aclosing(lanes.find(number, offsets)) as timers:
             async for batch, timer in timers:
-                await lanes.commit(_cancellation(lanes, number, timer.offset, batch))
+                if move := _cancellation(lanes, number, timer.offset, batch):
+                    await lanes.commit(move)
 
     # Redriving.
 
@@ -260,9 +264,22 @@ class JobControl:
             raise Refusal(Reason.BUSY, "the topic of the jobs was deleted meanwhile; retry")
         lanes, timers = TimerLanes(self._raft_group, group, topic, call.writes), [timer for _, timer in jobs]
         (move := lanes.move()).redriven = len(timers)
+        added = []
         for timer in timers:
-            part_of(move, timer.partition, timer.granted_at).redriven += 1
-        await lanes.commit(move, timers, [_done(where, [offset for offset, _ in jobs])])
+            moved, waiting = (
+                part_of(move, timer.partition, timer.granted_at),
+                lanes.ownership.waiting(timer.partition),
+            )
+            if not move.lists:
+                moved.redriven += 1
+                added.append(timer)
+            elif not (
+                timer.offset in moved.revived or lanes.ownership.is_open(timer.partition, timer.offset)
+            ):
+                moved.revived.append(timer.offset)
+                if timer.offset not in waiting.listed and timer.offset not in waiting.ended:  # after a replay
+                    added.append(timer)
+        await lanes.commit(move, added, [_done(where, [offset for offset, _ in jobs])])
 
     async def _send_again(
         self,
@@ -290,14 +307,18 @@ class JobControl:
 
 def _cancellation(
     lanes: TimerLanes, number: int, offset: int, batch: TimerBatch | None = None
-) -> entry_pb2.MoveJobs:
-    """Return the operation that cancels an open job, or one whose timer is in `batch`."""
-    moved = part_of(move := lanes.move(), number, lanes.ownership.granted_at[number])
-    if batch is None:
+) -> entry_pb2.MoveJobs | None:
+    """Return the operation that cancels a job, or None if it has ended. `batch` has its unlisted timer."""
+    moved = lanes.part(move := lanes.move(), number)
+    if offset in lanes.ownership.waiting(number).listed:
+        moved.cancelled_timers.append(offset)
+    elif batch is not None:
+        move.lists, move.lane, move.read_from = False, batch.lane, batch.offset
+        moved.cancelled_timers.append(offset)
+    elif lanes.ownership.is_open(number, offset):
         moved.cancelled.append(offset)
     else:
-        move.lane, move.read_from = batch.lane, batch.offset
-        moved.cancelled_timers.append(offset)
+        return None
     return move
 
 

@@ -6,8 +6,10 @@ from functools import partial
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.session_tokens import token_at
+from quorumlog.node.machine.group.group import Group
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import Call, WriteRouter, handles, parse
+from quorumlog.node.service.group.queue.timer_lanes import TimerLanes
 from quorumlog.node.service.group.requests import group_named, settings_of
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
@@ -25,9 +27,11 @@ class DelayService:
 
     @handles(Method.OPEN_DELAYS)
     async def open(self, raw: bytes, call: Call) -> bytes:
-        """Create a queue if it is missing."""
+        """Create a queue if it is missing, and let it read the topic of the job."""
         request = await parse(pb.OpenDelaysRequest, raw)
         call.caller.require_group(request.group)
+        if request.job_topic:
+            call.caller.require(request.job_topic)
         return await self._router.submit(Method.OPEN_DELAYS, raw, call, partial(self._open, request, call))
 
     async def _open(self, request: service_pb2.OpenDelaysRequest, call: Call, left_s: float) -> bytes:
@@ -42,6 +46,14 @@ class DelayService:
         if not request.in_own_topic:
             problem = "a delayed or redriven job must be a record of its own topic"
             raise Refusal(Reason.UNSUPPORTED, f"{problem}: repeat the call with a client of this release")
+        if request.job_topic:
+            await self._begin(group, request.job_topic, call)
         return pb.OpenDelaysResponse(
             token=token_at(machine, machine.applied_index), time_ms=self._raft_group.consensus.cluster_time_ms
         ).SerializeToString()
+
+    async def _begin(self, group: Group, name: str, call: Call) -> None:
+        """Only a worker can begin at a time, or at the end below feature level 9."""
+        lanes = TimerLanes(self._raft_group, group, self._raft_group.reader.topic(name), call.writes)
+        if group.settings.WhichOneof("start") in (None, *["latest"] * lanes.lists):
+            await lanes.begin()

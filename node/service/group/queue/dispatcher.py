@@ -63,6 +63,7 @@ class Dispatcher:
         # For JobScheduler: the partitions with jobs that may need a timer, and the topics that have timers.
         self.to_schedule: list[PartitionKey] = []
         self.timed_topics: list[int] = []
+        self.lists = False  # from feature level 9, any number of scattered jobs can get timers
         self._seen: dict[int, bytes] = {}  # topic id -> its offsets and grants at the last changed()
         self.topic_ids = frozenset[int]()  # the topics for which appended() must be called
         self._loads = Counter[int]()  # records in flight, by member
@@ -334,6 +335,8 @@ class Dispatcher:
         """Whether the queue needs no periodic check, because it has no jobs to deliver and no timers."""
         if self._active or self._uncounted or self.timed_topics or (self._wants and self._backlog.total):
             return False
+        if any(each.reopened for own in self.group.topics.values() for each in own.settled.values()):
+            return False  # retention may have to delete them
         settings = self.group.settings
         return not settings.max_age_ms and settings.paused_for_ms in (0, FOR_EVER_MS)
 
@@ -462,7 +465,7 @@ class Dispatcher:
                 end = self._checked_end(place, partition)
                 self._backlog.count(place, partition.ready(end, now_s))
                 is_unchecked = end < self._end(place)
-                if partition.is_crowded or (is_unchecked and partition.may_read_ahead(end)):
+                if partition.is_crowded or (is_unchecked and (self.lists or partition.may_read_ahead(end))):
                     self.to_schedule.append(place)
                 is_active = bool(partition.in_flight) or partition.next_s < float("inf") or is_unchecked
             else:

@@ -87,7 +87,7 @@ class QueueInspection:
         is_unread = awaits_worker or (hidden is not None and hidden.topic_id not in group.topics)
         for ownership in group.topics.values():
             for waiting in ownership.timers.waiting.values() if ownership.timers is not None else ():
-                ready, delayed = ready + waiting.due, delayed + waiting.count - waiting.due
+                ready, delayed = ready + waiting.ready, delayed + waiting.delayed
         for place, offset, end in self._open_partitions(group):
             partition = dispatcher.partitions.get(place)
             if not dispatcher.is_source(place):  # hidden jobs, which are delayed until they move
@@ -99,7 +99,8 @@ class QueueInspection:
                 partition = dispatcher.partition(place, now_s)
                 ready += partition.count_ready(end, now_s)
                 delayed += len(partition.waiting)
-                if (unchecked := dispatcher.unchecked(place)) and not partition.may_read_ahead(unchecked[0]):
+                unchecked = dispatcher.unchecked(place)
+                if unchecked and not (dispatcher.lists or partition.may_read_ahead(unchecked[0])):
                     is_unread = True
             in_flight += 0 if partition is None else len(partition.in_flight)
         return pb.Figures.Queue(
@@ -205,8 +206,8 @@ async def _first_timers(lanes: TimerLanes, most: int) -> dict[int, list[Timer]]:
 
 
 def _add_timers(described: service_pb2.QueuePartition, waiting: Waiting, timers: Iterable[Timer]) -> None:
-    described.ready += waiting.due
-    described.delayed += waiting.count - waiting.due
+    described.ready += waiting.ready
+    described.delayed += waiting.delayed
     listed = {each.offset for each in described.records}  # it may have been reopened since it was read
     for offset, timer in {each.offset: each for each in timers if each.offset not in listed}.items():
         described.records.add(offset=offset, attempts=timer.attempts, wait_ms=timer.wait_ms)

@@ -14,6 +14,7 @@ from typing import Any, Final, Protocol
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.signal import Signal
 from quorumlog.node.base.yield_budget import SLICE_US, YieldBudget
+from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.group import job_acks
 from quorumlog.node.machine.group.settled import Failure, Settled
 from quorumlog.node.machine.result import Refused
@@ -33,6 +34,7 @@ from quorumlog.node.service.group.queue.scheduler import JobScheduler
 from quorumlog.node.service.group.subscribers import Subscribers
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.delays import MAX_DELAY_MS, PARTITIONS
+from quorumlog.proto.features import Feature
 from quorumlog.proto.protocol import FOR_EVER_MS, MAX_ATTEMPTS
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.stamp import raft_index_of
@@ -75,7 +77,8 @@ class QueueMember(Protocol):
 class QueueManager:
     """Delivers the jobs of all queues to workers, and replicates job timeouts, failures and expiry."""
 
-    def __init__(self, raft_group: RaftGroup, subscribers: Subscribers) -> None:
+    def __init__(self, raft_group: RaftGroup, subscribers: Subscribers, retention: RetentionLimits) -> None:
+        self._retention = retention
         self.ack_batcher = AckBatcher(raft_group)
         self._raft_group = raft_group
         self._machine = raft_group.machine
@@ -380,6 +383,7 @@ class QueueManager:
             change.expected.CopyFrom(dispatcher.group.settings)  # do not undo an operator's change in flight
             self._spawn(self._configure(change))
         self._report_deleted(dispatcher)
+        dispatcher.lists = dispatcher.lists or self._machine.has(Feature.WAITING_JOBS)
         ranges = list(islice(dispatcher.dispatch(now_s), _RANGES_MAX))
         if dispatcher.to_schedule or dispatcher.timed_topics:
             self.scheduler.advance(dispatcher)
@@ -494,6 +498,7 @@ class QueueManager:
         group, now_ms = dispatcher.group, self._raft_group.consensus.retention_time_ms
         if now_ms:
             dispatcher.credit_waits(self._raft_group.stopwatch.since_time_ms, now_s)
+        self.scheduler.expire_spared(dispatcher, self._retention.agreed(self._machine.log_limits).age_s)
         before_ms = now_ms - group.settings.max_age_ms
         if not group.settings.max_age_ms or before_ms <= 0 or dispatcher.awaits_reports(now_s):
             return

@@ -77,6 +77,7 @@ class QueuePartition:
         self._waiting: list[tuple[float, int]] = []  # by time; only those in `_due` are valid
         self._due: dict[int, float] = {}
         self._apart: list[int] = []
+        self._lead = 0  # of reopened jobs over new ones, in deliveries; they take turns
         self._suspects: set[int] = set()
         self._isolated: set[int] = set()  # the suspects that are isolated
         for offset, failure in self._settled.failed.items():
@@ -209,8 +210,16 @@ class QueuePartition:
         most = min(most, MAX_IN_HAND - len(self.in_flight))
         if most <= 0:
             return None
-        found = self._take_ready(most, isolated=isolated) or self._take_new(most, end)
+        is_reopened = bool(self._ready) and self._ready[0] in self._settled.reopened
+        found = self._take_new(most, end) if is_reopened and self._lead > 0 else None
+        found = found or self._take_ready(most, isolated=isolated) or self._take_new(most, end)
         if found is not None:
+            if is_reopened:
+                self._lead = (
+                    min(self._lead, 0) + found.count
+                    if found.first in self._settled.reopened
+                    else self._lead - found.count
+                )
             offsets = range(found.first, found.first + found.count)
             assert self.in_flight.keys().isdisjoint(offsets), (
                 f"jobs in flight must not be dispatched: {found}"
@@ -333,15 +342,16 @@ class QueuePartition:
         Jobs that are already done or in flight are left out of the result. A reopened job with an age of its
         own is in it if that counts from `before_ms` or earlier.
         """
-        self.next_offset = max(self.next_offset, end)
         taken = Settled(self._settled.runs)
+        taken.passed = self._settled.passed.between(0, end)
         for offset in self.in_flight:
             taken.add((offset, offset + 1))
         runs, first = [], taken.done_until(self._offset)
-        while first < end:
+        while first < end and len(runs) < READ_AHEAD:
             behind = min(taken.next_done(first) or end, end)
             runs.append((first, behind))
             first = taken.done_until(behind)
+        self.next_offset = max(self.next_offset, end := min(first, end))
         expired = Settled(runs)
         for offset, since_ms in self._settled.reopened.items():
             if offset not in self.in_flight and (since_ms <= before_ms if since_ms else offset < end):

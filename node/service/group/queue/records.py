@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 
 from quorumlog.node.base.decoding import longest_us, parse_batch
@@ -11,6 +11,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import Isolation, OnLost, TopicPartition, ignore_lost
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import BatchColumns, BatchError, Record, check_batch, encode_batch
+from quorumlog.proto.delays import Delay, attempts_of
 from quorumlog.storage.format.offset_index import BatchRow
 
 _UNLIMITED: Final = 1 << 31  # the record was already accepted, so producer limits do not apply
@@ -59,6 +60,28 @@ async def read_batches(
         except BatchError as error:
             on_malformed(error)
     return found, min(offsets.stop, selected.next_offset)
+
+
+class DelayedJob(NamedTuple):
+    offset: int
+    delay: Delay
+    wait_ms: int  # that is left
+    attempts: int  # that had failed before it was appended
+
+
+def delays_in(raft_group: RaftGroup, topic: Topic, batches: Iterable[ReadBatch]) -> Iterator[DelayedJob]:
+    """Yield the delayed jobs among some records of a topic."""
+    stopwatch = raft_group.stopwatch
+    for batch in batches:
+        row, parts = batch.row, batch.columns.parts
+        waited_ms = stopwatch.since_entry_ms(row.raft_index, row.append_time_ms) if parts is None else 0
+        for position, headers in batch.columns.headers.items():
+            if delay := Delay.of(headers, topic.name):
+                offset = batch.offset(position)
+                if parts is not None:
+                    (appended_ms,) = parts.times_at([offset - row.base_offset], row.append_time_ms)
+                    waited_ms = stopwatch.since_time_ms(appended_ms)
+                yield DelayedJob(offset, delay, max(0, delay.delay_ms - waited_ms), attempts_of(headers))
 
 
 def append_of(topic: Topic, near: int, record: Record, contents: int) -> tuple[entry_pb2.Append, bytes]:

@@ -21,16 +21,24 @@ from quorumlog.node.service.group.assignors import PartitionKey
 from quorumlog.node.service.group.queue.ack_batcher import AckTarget
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher
 from quorumlog.node.service.group.queue.queue_partition import QueuePartition
-from quorumlog.node.service.group.queue.records import read_batches
-from quorumlog.node.service.group.queue.timer_lanes import TIMERS_MAX, Timer, TimerLanes, part_of
+from quorumlog.node.service.group.queue.records import delays_in, read_batches
+from quorumlog.node.service.group.queue.timer_lanes import LISTED, TIMERS_MAX, Timer, TimerLanes, part_of
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import BatchError
-from quorumlog.proto.delays import PARTITIONS, READY, Delay, attempts_of
+from quorumlog.proto.delays import PARTITIONS, READY
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.storage.errors import StorageError
 
-REOPENED_MAX: Final = 1_024  # of one queue and topic; further due jobs stay in lane 0
+REOPENED_MAX: Final = (
+    1_024  # of one queue and topic, without those in flight; further due jobs stay in lane 0
+)
+SPARED_S: Final = (
+    7 * 86_400
+)  # for which a spared job may be ready, if only a size, a count or a trim has passed it
+_WORKER_MS: Final = (
+    10_000  # in addition to any age limit, so that a worker gets a job although that is very short
+)
 _READ_BYTES: Final = 256 * 1024
 _LINGER_S: Final = 0.02  # so that the timers of jobs that are sent one by one share a command
 _RETRY_S: Final = 0.2
@@ -80,9 +88,9 @@ class JobScheduler:
             if len(among) > 1 and lanes.is_empty:
                 dispatcher.timed_topics.remove(topic_id)  # until its next timer
             elif len(among) > 1 and self._needs_sweep(lanes):
-                self._start(key, self._sweep(lanes))
-            elif due := [lane for lane in among if _is_due(lanes, lane)]:
-                self._start(key, self._move_due(lanes, due))
+                self._start(key, self._sweep(dispatcher, lanes))
+            elif due := [lane for lane in among if _is_due(dispatcher, lanes, lane)]:
+                self._start(key, self._move_due(dispatcher, lanes, due))
 
     def is_busy(self, group_id: int) -> bool:
         """Return whether a step is running that may make more jobs of a queue ready."""
@@ -143,7 +151,7 @@ class JobScheduler:
                 Timer(number, offset, granted_at, attempts, ready_ms, math.ceil(wait_s * 1000))
                 for offset, attempts, ready_ms, wait_s in retries
             ]
-            await _give_timers(lanes, timers)
+            await lanes.commit(_parking(lanes, timers), timers)
         elif unchecked := dispatcher.unchecked(place):
             await self._read_ahead(lanes, place[1], partition, unchecked)
         else:  # its crowding ends only when workers complete jobs
@@ -153,102 +161,139 @@ class JobScheduler:
         self, lanes: TimerLanes, number: int, partition: QueuePartition, offsets: range
     ) -> None:
         """Give timers to the next delayed jobs, and pass those of other queues."""
-        group, topic, stopwatch = lanes.group, lanes.topic, self._raft_group.stopwatch
+        group, topic, granted_at = lanes.group, lanes.topic, partition.granted_at
         batches, following = await read_batches(
             self._raft_group, TopicPartition(topic, number), offsets, _READ_BYTES
         )
-        timers, foreign = [], Settled()
-        delays = (
-            (batch, position, delay, attempts_of(headers))
-            for batch in batches
-            for position, headers in batch.columns.headers.items()
-            if (delay := Delay.of(headers, topic.name)) and partition.is_untouched(batch.offset(position))
+        timers, foreign = [], []
+        has_age_limit = bool(group.settings.max_age_ms or topic.settings.retention_ms)
+        jobs = (
+            each
+            for each in delays_in(self._raft_group, topic, batches)
+            if partition.is_untouched(each.offset)
         )
-        for count, (batch, position, delay, attempts) in enumerate(delays):
-            offset, row, parts = batch.offset(position), batch.row, batch.columns.parts
+        for count, (offset, delay, wait_ms, attempts) in enumerate(jobs):
             if count == TIMERS_MAX:
                 following = offset
                 break
-            if parts is None:
-                waited_ms = stopwatch.since_entry_ms(row.raft_index, row.append_time_ms)
-            else:
-                waited_ms = stopwatch.since_time_ms(
-                    parts.times_at([offset - row.base_offset], row.append_time_ms)[0]
-                )
             if delay.queue not in ("", group.name):
-                foreign.add((offset, offset + 1))
-            # A job's age counts from its reopening, which also restores its attempts.
-            elif delay.delay_ms > waited_ms or group.settings.max_age_ms or attempts:
-                wait_ms = max(0, delay.delay_ms - waited_ms)
-                timers.append(Timer(number, offset, partition.granted_at, attempts, 0, wait_ms))
+                foreign.append(offset)
+            elif (
+                wait_ms or has_age_limit or attempts
+            ):  # its reopening restores its attempts, and begins its age
+                timers.append(Timer(number, offset, granted_at, attempts, 0, wait_ms))
         if timers or foreign:
-            settle = AckTarget(group.group_id, (topic.topic_id, number), partition.granted_at).settle_runs(
-                foreign.runs
-            )
-            await _give_timers(lanes, timers, [entry_pb2.Operation(settle=settle)] if foreign else [])
+            move, together = _parking(lanes, timers), []
+            if move.lists:
+                part_of(move, number, granted_at).foreign.extend(foreign)
+            elif foreign:
+                where = AckTarget(group.group_id, (topic.topic_id, number), granted_at)
+                done = Settled()
+                for offset in foreign:
+                    done.add((offset, offset + 1))
+                together.append(entry_pb2.Operation(settle=where.settle_runs(done.runs)))
+            await lanes.commit(move, timers, together)
         partition.checked = following
         if following == offsets.stop and len(timers) == len(offsets):  # no ordinary job waits for this step
             await asyncio.sleep(_LINGER_S)
 
     # Moving timers.
 
-    async def _move_due(self, lanes: TimerLanes, due: list[int]) -> None:
+    async def _move_due(self, dispatcher: Dispatcher, lanes: TimerLanes, due: Sequence[int]) -> None:
         for lane in due:
-            while _is_due(lanes, lane) and await _move(lanes, lane):
+            while _is_due(dispatcher, lanes, lane) and await _move(dispatcher, lanes, lane):
                 pass
 
     def _needs_sweep(self, lanes: TimerLanes) -> bool:
-        """Return whether timers of deleted or cancelled jobs should be dropped before their turn."""
+        """Return whether unlisted timers should move before their turn, to be listed or dropped."""
         timers, partitions = lanes.ownership.timers, lanes.topic.partitions
         if timers is None or self._clock() < self._sweeps_s.get(
             (lanes.group.group_id, lanes.topic.topic_id), 0
         ):
             return False
         waiting = timers.waiting
+        if lanes.lists:
+            return any(each.has_unlisted for each in waiting.values())
         if sum(len(each.cancelled) for each in waiting.values()) >= MAX_CANCELLED // 4:
             return True
         return any(
-            each.count and each.lowest < partitions[number].start_offset for number, each in waiting.items()
+            each.count and each.lowest_unlisted < partitions[number].start_offset
+            for number, each in waiting.items()
         )
 
-    async def _sweep(self, lanes: TimerLanes) -> None:
+    async def _sweep(self, dispatcher: Dispatcher, lanes: TimerLanes) -> None:
         """Move every timer once. Those that are due still come first."""
-        began_s = self._clock()
+        began_s, lists = self._clock(), lanes.lists
         try:
             for lane, end in [(lane, lanes.unread(lane).stop) for lane in range(PARTITIONS)]:
-                while lanes.unread(lane).start < end and await _move(lanes, lane, until=end):
-                    await self._move_due(lanes, list(range(PARTITIONS)))
+                while lanes.unread(lane).start < end and await _move(dispatcher, lanes, lane, until=end):
+                    await self._move_due(dispatcher, lanes, range(PARTITIONS))
+            if lists and lanes.ownership.timers is not None:  # a size limit may have deleted the others
+                (move := lanes.move()).ends_unlisted = True
+                await lanes.commit(move)
         finally:
             pause_s = max(_SWEEP_PAUSE_S, 10 * (self._clock() - began_s))
             self._sweeps_s[lanes.group.group_id, lanes.topic.topic_id] = self._clock() + pause_s
 
+    # Retention.
 
-async def _give_timers(
-    lanes: TimerLanes, timers: list[Timer], together: list[entry_pb2.Operation] | None = None
-) -> None:
+    def expire_spared(self, dispatcher: Dispatcher, log_age_s: float | None) -> None:
+        """Delete the jobs that retention has spared while they waited, once they have been ready too long."""
+        now_ms = self._raft_group.consensus.retention_time_ms
+        for topic_id in [each for each, own in dispatcher.group.topics.items() if own.settled]:
+            key, lanes = (dispatcher.group.group_id, topic_id, None), self._lanes(dispatcher, topic_id)
+            if lanes is None or not lanes.lists or key in self._running:
+                continue
+            age_ms = lanes.topic.settings.retention_ms or 1000 * (log_age_s or SPARED_S)
+            move = lanes.move()
+            for number, settled in lanes.ownership.settled.items():
+                start, partition = (
+                    lanes.topic.partitions[number].start_offset,
+                    dispatcher.partitions.get((topic_id, number)),
+                )
+                for offset in (each for each in settled.reopened if each < start and partition):
+                    failure = settled.failed.get(offset)
+                    ready_ms = max(
+                        settled.reopened[offset], failure.since_ms + failure.delay_ms if failure else 0
+                    )
+                    if ready_ms + age_ms + _WORKER_MS <= now_ms and partition and partition.is_free(offset):
+                        lanes.part(move, number).expired.append(offset)
+            if move.partitions:
+                self._start(key, lanes.commit(move))
+
+
+def _parking(lanes: TimerLanes, timers: list[Timer]) -> entry_pb2.MoveJobs:
     move = lanes.move()
     for timer in timers:
         part_of(move, timer.partition, timer.granted_at).parked.append(timer.offset)
-    await lanes.commit(move, timers, together or ())
+    return move
 
 
-def _space(lanes: TimerLanes) -> int:
-    """Return how many more jobs may be reopened."""
-    return REOPENED_MAX - sum(len(each.reopened) for each in lanes.ownership.settled.values())
+def _space(dispatcher: Dispatcher, lanes: TimerLanes) -> int:
+    """Return how many more jobs may be reopened. Those that workers have do not count."""
+    space = REOPENED_MAX
+    for number, settled in lanes.ownership.settled.items():
+        partition = dispatcher.partitions.get((lanes.topic.topic_id, number))
+        is_usable = partition is not None and not partition.is_full
+        space -= len(
+            settled.reopened.keys() - (partition.in_flight.keys() if partition and is_usable else ())
+        )
+    return space
 
 
-def _is_due(lanes: TimerLanes, lane: int) -> bool:
+def _is_due(dispatcher: Dispatcher, lanes: TimerLanes, lane: int) -> bool:
     if lane == READY:  # in steps of a useful size
-        return bool(lanes.unread(lane)) and _space(lanes) >= REOPENED_MAX // 2
+        return bool(lanes.unread(lane)) and _space(dispatcher, lanes) >= REOPENED_MAX // 2
     return lanes.may_be_due(lane)
 
 
-async def _move(lanes: TimerLanes, lane: int, until: int = 0) -> bool:
+async def _move(dispatcher: Dispatcher, lanes: TimerLanes, lane: int, until: int = 0) -> bool:
     """Move the first timers of a lane that are due to, or that lie before `until`. Return whether any has."""
     move = lanes.move()
     move.lane, move.read_from = lane, lanes.unread(lane).start
     batches, move.read_until = await lanes.read(lane, move.read_from)
-    space: float = _space(lanes) if lane == READY or not lanes.unread(READY) else 0  # lane 0 has older ones
+    has_older = lane != READY and lanes.unread(READY)
+    space: float = 0 if has_older else _space(dispatcher, lanes)
     if lane == READY and not until:  # there is space for about one step, and its timers must keep their order
         space = math.inf
     kept = []
@@ -256,12 +301,15 @@ async def _move(lanes: TimerLanes, lane: int, until: int = 0) -> bool:
         if not (batch.may_move or batch.offset < until):
             move.read_until = batch.offset
             break
+        due_ms = batch.appended_ms if lane == READY and move.lists else 0
         for timer in filter(lanes.is_valid, batch.timers):
-            is_ended = lanes.is_ended(timer)
+            moved, is_ended = lanes.part(move, timer.partition), lanes.is_ended(timer)
+            if move.lists and timer.granted_at != LISTED:
+                moved.adopted.append(timer.offset)
             if is_ended or (not timer.wait_ms and space > 0):
                 space -= not is_ended
-                ended = part_of(move, timer.partition, timer.granted_at).ended
-                ended.add(offset=timer.offset, attempts=timer.attempts, ready_ms=timer.ready_ms)
+                ready_ms = timer.ready_ms if timer.attempts else due_ms
+                moved.ended.add(offset=timer.offset, attempts=timer.attempts, ready_ms=ready_ms)
             else:
                 kept.append(timer)
     if move.read_until <= move.read_from:

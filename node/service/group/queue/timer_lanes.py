@@ -22,11 +22,13 @@ from quorumlog.node.service.group.queue.records import read_batches
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import Record, encode_batch
 from quorumlog.proto.delays import PARTITIONS, READY, lane_of, stay_ms, timer_topic_of
+from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.format.offset_index import BatchRow
 
 _TIMER: Final = struct.Struct("<IQQIqQ")  # the fields of Timer; a record's value has one after the other
 TIMERS_MAX: Final = 512  # in one record, and about as many in one command
+LISTED: Final = 2**64 - 1  # in place of Timer.granted_at: the state machine lists its job
 _POSITION: Final = struct.Struct("<IQ")  # with which a timer begins
 _READ_BYTES: Final = TIMERS_MAX * _TIMER.size
 _SEARCH_BYTES: Final = 128 * 1024
@@ -39,7 +41,7 @@ class Timer(NamedTuple):
 
     partition: int
     offset: int
-    granted_at: int  # of the partition; a seek changes that, and so ends the timer
+    granted_at: int  # LISTED, or that of the partition, which a seek changes and so ends the timer
     attempts: int  # that have failed
     ready_ms: int  # see EndedTimer
     wait_ms: int
@@ -52,6 +54,7 @@ class TimerBatch(NamedTuple):
     offset: int
     may_move: bool  # it has stayed in its lane for long enough
     timers: list[Timer]
+    appended_ms: int
 
 
 class TimerLanes:
@@ -73,6 +76,11 @@ class TimerLanes:
         if (ownership := self.group.topics.get(self.topic.topic_id)) is None:
             raise Refusal.of(unknown_id(self.topic.topic_id))
         return ownership
+
+    @property
+    def lists(self) -> bool:
+        """Whether the state machine lists the jobs of new timers."""
+        return self._raft_group.machine.has(Feature.WAITING_JOBS)
 
     def unread(self, lane: int) -> range:
         """Return the offsets of a lane's records that the queue has not read."""
@@ -98,11 +106,16 @@ class TimerLanes:
         return not first or self._waited_ms(first[0][1]) >= _stay_ms(lane, first[0][1])
 
     def is_valid(self, timer: Timer) -> bool:
-        """Return whether a timer is from after the last seek of its partition."""
+        """Return whether the state machine knows a timer: it is listed, or from after the last seek."""
+        if timer.granted_at == LISTED:
+            waiting = self.ownership.waiting(timer.partition)
+            return timer.offset in waiting.listed or timer.offset in waiting.ended
         return self.ownership.granted_at[timer.partition] == timer.granted_at
 
     def is_ended(self, timer: Timer) -> bool:
         """Return whether a timer's job is cancelled or deleted."""
+        if timer.granted_at == LISTED:
+            return timer.offset in self.ownership.waiting(timer.partition).ended
         is_deleted = timer.offset < self.topic.partitions[timer.partition].start_offset
         return is_deleted or timer.offset in self.ownership.waiting(timer.partition).cancelled
 
@@ -128,7 +141,11 @@ class TimerLanes:
             waited_ms = self._waited_ms(row)
             stored = map(Timer._make, _TIMER.iter_unpack(b"".join(filter(None, columns.values))))
             timers = [each._replace(wait_ms=max(0, each.wait_ms - waited_ms)) for each in stored]
-            batches.append(TimerBatch(lane, row.base_offset, waited_ms >= _stay_ms(lane, row), timers))
+            batches.append(
+                TimerBatch(
+                    lane, row.base_offset, waited_ms >= _stay_ms(lane, row), timers, row.append_time_ms
+                )
+            )
         return batches, following
 
     async def pending(
@@ -148,23 +165,29 @@ class TimerLanes:
     async def find(
         self, number: int, offsets: Collection[int]
     ) -> AsyncGenerator[tuple[TimerBatch, Timer], None]:
-        """Yield the timers of these jobs of a partition. It scans the lanes, but decodes only the matches."""
-        lowest, is_open = self.ownership.waiting(number).lowest, self.ownership.is_open
+        """Yield the unlisted timers of some jobs. It scans the lanes, but decodes only the matches."""
+        lowest, is_open = self.ownership.waiting(number).lowest_unlisted, self.ownership.is_open
         wanted = {each for each in offsets if each >= lowest and not is_open(number, each)}
         if wanted:
             pattern = re.compile(b"|".join(re.escape(_POSITION.pack(number, each)) for each in wanted))
             # A timer only moves to the end of its lane or of a lower one, so this order cannot miss it.
             async with aclosing(self.pending(reversed(range(PARTITIONS)), pattern.search)) as pending:
                 async for batch, timer in pending:
-                    if timer.partition == number and timer.offset in wanted:
+                    if timer.partition == number and timer.offset in wanted and timer.granted_at != LISTED:
                         yield batch, timer
 
     def move(self) -> entry_pb2.MoveJobs:
         """Return an operation that changes nothing yet."""
-        return entry_pb2.MoveJobs(group_id=self.group.group_id, topic_id=self.topic.topic_id)
+        return entry_pb2.MoveJobs(
+            group_id=self.group.group_id, topic_id=self.topic.topic_id, lists=self.lists
+        )
+
+    def part(self, move: entry_pb2.MoveJobs, partition: int) -> entry_pb2.MovedJobs:
+        """Return the part of an operation that is about one partition, as the queue has it now."""
+        return part_of(move, partition, self.ownership.granted_at[partition])
 
     async def begin(self) -> None:
-        """Give the queue the start offset of each partition in which it has no offset."""
+        """Give the queue an offset in each partition in which it has none."""
         ownership = self.group.topics.get(self.topic.topic_id)
         if ownership is None or not all(ownership.offsets):
             (move := self.move()).begins = True
@@ -179,10 +202,11 @@ class TimerLanes:
         """Replicate one command that appends `timers`, applies `move`, and then the operations `together`."""
         by_lane: dict[int, list[Timer]] = {}
         for timer in timers:
-            by_lane.setdefault(lane := lane_of(timer.wait_ms), []).append(timer)
-            moved = part_of(move, timer.partition, timer.granted_at)
-            moved.lowest = min(moved.lowest, timer.offset) if moved.HasField("lowest") else timer.offset
-            if lane == READY and not (move.read_until and move.lane == READY):  # else it counts already
+            moved, lane = self.part(move, timer.partition), lane_of(timer.wait_ms)
+            by_lane.setdefault(lane, []).append(timer._replace(granted_at=LISTED) if move.lists else timer)
+            if not move.lists:
+                moved.lowest = min(moved.lowest, timer.offset) if moved.HasField("lowest") else timer.offset
+            if lane == READY and (move.lists or not (move.read_until and move.lane == READY)):
                 moved.due.append(timer.offset)
         topic_id = await self._created() if timers else 0
         operations, bodies = [], []
