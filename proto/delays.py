@@ -75,11 +75,12 @@ def own_topic_of(headers: Iterable[tuple[str, bytes]]) -> str:
     )
 
 
-def in_copy(headers: Headers, topic: str, new_name: str) -> Headers | None:
-    """Return a delayed job's headers for a copy of its topic, where its delay begins again; else None."""
+def in_copy(headers: Headers, topic: str, new_name: str, waited_ms: int) -> Headers | None:
+    """Return a delayed job's headers for a copy of its topic, with the rest of its delay; else None."""
     if not headers or (delay := Delay.of(headers, topic)) is None:
         return None
-    return (*(each for each in headers if each[0] != DELAY_HEADER), delay._replace(topic=new_name).header)
+    rest = Delay(max(0, delay.delay_ms - max(0, waited_ms)), new_name, delay.queue)
+    return (*(each for each in headers if each[0] != DELAY_HEADER), rest.header)
 
 
 def topic_of(group_id: int) -> str:

@@ -223,7 +223,9 @@ class TopicRestorer:
                 first = bisect_left(
                     columns.offset_deltas, topic.partitions[number].start_offset - row.base_offset
                 )
-                batch = RecordBatch(topic.name, number, row.base_offset, 0, columns, first, len(columns))
+                batch = RecordBatch(
+                    topic.name, number, row.base_offset, row.append_time_ms, columns, first, len(columns)
+                )
                 for part in _without(batch, self._redacted.get(number, set())):
                     yield part
 

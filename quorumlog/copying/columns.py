@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from bisect import bisect_right
 from collections.abc import Callable
 from itertools import accumulate
@@ -29,9 +30,13 @@ class SourceColumns:
         # length_hint() is len(), except that it returns 0 for None.
         self.sizes: list[int] = list(map(add, map(length_hint, self.values), map(length_hint, self.keys)))
         overheads = [overhead(())] * count
+        now_ms, appended_ms = (
+            time.time_ns() // 1_000_000,
+            batch.append_times_ms if batch.columns.headers else (),
+        )
         for at in range(count) if batch.columns.headers else ():
             if headers := batch.columns.headers.get(batch.first + at):
-                delayed = in_copy(headers, batch.topic, new_name)
+                delayed = in_copy(headers, batch.topic, new_name, now_ms - appended_ms[at])
                 self.has_delays |= delayed is not None
                 self.headers[at] = headers = delayed or headers
                 self.sizes[at] += Record(None, headers=headers).size

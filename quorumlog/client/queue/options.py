@@ -114,7 +114,8 @@ async def apply_settings(connection: Connection, options: QueueOptions) -> bool:
 
 def _has_begun(group: service_pb2.DescribeGroupResponse) -> bool:
     """Return whether a worker has ever joined the queue, which fixes the queue's start position."""
-    return bool(group.members or group.partitions)
+    kinds = {each.kind for each in group.events}  # a sender of delayed jobs also adds partitions
+    return bool(group.members or (group.partitions and ("joined" in kinds or "created" not in kinds)))
 
 
 def _warn_of_differences(options: QueueOptions, group: service_pb2.DescribeGroupResponse) -> None:

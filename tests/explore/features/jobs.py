@@ -25,9 +25,6 @@ EVENTS = (
     *("seek back", "seek forward", "trim to the offset", "trim forward", *LIMITS, "compaction", "redaction"),
     *("copy", "restored topic", "restored cluster"),
 )
-# These still lose waiting jobs. test_jobs.py expects that, and the other runs leave them out.
-LOSING = ("seek back", "trim to the offset", *(each for each in LIMITS if each != "log retention by age"))
-LOSING += ("compaction",)
 QUEUE, DEAD = "q", "dead"
 SETTINGS = {"plain": {}, "compacted": COMPACTED}  # by topic
 SESSION_MS = 3_000
@@ -54,7 +51,11 @@ class Run:
         await self._housekeeping.create(DEAD, 1, retention="1d")
         for name in SETTINGS:
             await self._create(name)
-        await self._introduce_topics()
+        if self._random.random() < 0.7:
+            await self._introduce_topics()
+        else:  # no worker has run yet
+            for name in SETTINGS:
+                await self._send("delayed", name)
         for number in range(self._random.choice(ROUNDS)):
             await self._round(first if first and not number else self._random.choice(self._events))
         await self._finish()
@@ -99,11 +100,11 @@ class Run:
                     await self._cancel(each)
             await self._redrive()
 
-    async def _send(self, kind):
+    async def _send(self, kind, topic=None):
         random, value = self._random, b"%d" % next(self._numbers)
         is_delayed = kind == "delayed" or random.random() < (0.7 if kind == "cancelled" else 0.15)
         delay_s = random.choice(DELAYS_S) if is_delayed and kind != "ordinary" else 0
-        topic, key = random.choice(list(SETTINGS)), random.choice([value, b"ada", b"ada"])
+        topic, key = topic or random.choice(list(SETTINGS)), random.choice([value, b"ada", b"ada"])
         async with self._lock:
             job = self._ledger.add(Job(kind, topic, value, key, time.monotonic() + delay_s))
             sender = self._client.queue(*SETTINGS, group=QUEUE)
@@ -112,7 +113,6 @@ class Run:
         return job
 
     async def _cancel(self, job):
-        healed_s = self._scene.healed_s
         try:
             is_cancelled = await self._client.cancel_job(QUEUE, job.topic, *job.place)
         except InvalidRequest:  # a recreated topic that no worker has read yet
@@ -121,8 +121,9 @@ class Run:
             return
         if is_cancelled:
             job.end("cancelled")
-        elif self._scene.healed_s != healed_s or healed_s > time.monotonic():  # a retry reports False
-            job.must_run = False
+        else:
+            is_deletable = job.may_be_deleted or job.may_be_replaced
+            assert is_deletable or not job.must_run, f"a job that has not run cannot be cancelled: {job}"
 
     async def _queue_topics(self):
         return {each.topic for each in (await self._group()).partitions}
@@ -269,11 +270,16 @@ class Run:
 
     async def _seek_forward(self):
         async with self._lock:
-            await repeated(self._client.seek_group, QUEUE, "latest", waiting_jobs="drop")
+            await repeated(self._client.seek_group, QUEUE, "latest", waiting_jobs=(choice := self._choice()))
             topics = await self._queue_topics()
             for each in self._ledger.present():
-                if each.topic in topics:
+                if each.topic in topics and choice == "drop":
                     each.end("skipped by a seek")
+                elif each.topic in topics and each.waits_until_s < time.monotonic():
+                    each.must_run = False
+
+    def _choice(self):
+        return self._random.choice(["keep", "drop"])
 
     async def _trim_to_the_offset(self):
         """Delete what the queue has finished."""
@@ -289,9 +295,11 @@ class Run:
             chosen = self._random.choice(await self._partitions(topic))
             before = self._random.randint(chosen.start_offset, chosen.high_watermark)
             plan = await self._client.trim_topic(topic, before, partition=chosen.partition, dry_run=True)
-            await repeated(self._client.trim_topic, topic, plan, waiting_jobs="drop")
+            await repeated(self._client.trim_topic, topic, plan, waiting_jobs=(choice := self._choice()))
             for each in self._jobs_in(topic, chosen.partition, range(before)):
-                each.erase("trimmed")
+                if choice == "drop" and before > chosen.start_offset:
+                    each.erase("trimmed")
+                each.may_be_deleted |= choice == "drop" or each.waits_until_s < time.monotonic()
 
     async def _limit(self, name):
         until_s = await self._housekeeping.limit("plain", name)
@@ -327,14 +335,15 @@ class Run:
         await self._adopt(self._housekeeping.restore_topic)
 
     async def _adopt(self, make_copy):
-        """Each record of a topic's copy is a job again, which is not due before the original."""
+        """Each record of a topic's copy is a job again, which is due when the original is."""
         async with self._lock:
+            began_s = time.monotonic()
             self._topics.append(name := await make_copy(source := self._random.choice(list(SETTINGS))))
             for record in await self._records(name):
                 original = self._ledger.jobs[source, record.value]
                 copy = Job(original.kind, name, record.value, record.key, original.due_s, has_failed=True)
-                delay_s = original.due_by_s - original.due_s + max(DELAYS_S)
-                self._ledger.add(replace(copy, place=record[1:3], due_by_s=time.monotonic() + delay_s))
+                due_by_s = original.due_by_s + time.monotonic() - began_s
+                self._ledger.add(replace(copy, place=record[1:3], due_by_s=due_by_s))
         await self._introduce_topics()
 
     async def _restored_cluster(self):
@@ -362,18 +371,18 @@ class Run:
 
 def play(random, reached, kinds=KINDS, events=None, first=None):
     with scene_of(random) as scene:
-        scene.cluster.run(Run(scene, random, reached, kinds, events or WORKING).play(first))
+        scene.cluster.run(Run(scene, random, reached, kinds, events or EVENTS).play(first))
 
 
 _QUEUE = "node.service.group.queue."
 THRESHOLDS = {
+    "node.machine.group.settled.FEW_RUNS": (0, 2),
     f"{_QUEUE}queue_partition.CROWDED": (1, 3),  # then retries get timers
     f"{_QUEUE}queue_partition.READ_AHEAD": (1,),
     f"{_QUEUE}scheduler.REOPENED_MAX": (2,),  # then due timers wait in lane 0
     f"{_QUEUE}timer_lanes.TIMERS_MAX": (1, 2),
     f"{_QUEUE}timer_lanes._READ_BYTES": (1,),
 }
-WORKING = tuple(each for each in EVENTS if each not in LOSING)
-PATHS = dict.fromkeys(f"{kind}, {event}" for kind, event in product(KINDS, WORKING))
+PATHS = dict.fromkeys(f"{kind}, {event}" for kind, event in product(KINDS, EVENTS))
 
 MODEL = Model("jobs", play, THRESHOLDS, PATHS, gate_runs=12, kind="features")

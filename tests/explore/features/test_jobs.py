@@ -7,13 +7,13 @@ import pytest
 
 from quorumlog.node.service.group.queue.queue_partition import QueuePartition
 from tests.explore.features import jobs
-from tests.explore.features.job_ledger import KINDS, Lost
+from tests.explore.features.job_ledger import KINDS
 from tests.support.seeds import seed_for
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("event", jobs.WORKING)
+@pytest.mark.parametrize("event", jobs.EVENTS)
 def test_every_job_runs_on_time_unless_something_names_it(event):
     jobs.MODEL.run_until([f"{kind}, {event}" for kind in KINDS], first=event)
 
@@ -23,10 +23,6 @@ def search(kinds, *events):
         jobs.play(random.Random(seed_for(f"jobs {number}")), Counter(), kinds, events)
 
 
-@pytest.mark.xfail(raises=Lost, strict=True, reason="nothing that deletes records knows of their timers")
-@pytest.mark.parametrize("event", jobs.LOSING)
-def test_a_waiting_job_survives(event):
-    search(("delayed", "ordinary"), event)
 
 
 def test_it_finds_a_retry_that_ignores_its_delay_after_a_failover(monkeypatch):

@@ -112,9 +112,9 @@ async def test_it_ends_with_its_record(tmp_path, how, after_s):
         sent = await log.queue("mails", group="q").send(b"secret", delay="15s")
         await asyncio.sleep(after_s)
         if how == "seek":
-            await log.seek_group("q", "latest")
+            await log.seek_group("q", "latest", waiting_jobs="drop")
         elif how == "trim":
-            await log.trim_topic("mails", "latest")
+            await log.trim_topic("mails", "latest", waiting_jobs="drop")
         elif how == "recreate":
             await log.delete_topic("mails")
             await log.create_topic("mails")
@@ -204,13 +204,7 @@ async def test_its_header_has_no_effect_in_another_topic(log):
 
 
 @with_log
-async def test_a_delay_that_its_topic_cannot_keep_is_refused(log):
-    await log.alter_topic("mails", retention="1h")
-    with pytest.raises(InvalidRequest, match="before it is due"):
-        await log.queue("mails", group="q").send(b"x", delay="2h")
-    with pytest.raises(InvalidRequest, match="before it is due"):
-        async with log.transaction() as transaction:
-            transaction.send("mails", b"x", delay="2h")
+async def test_a_sender_names_one_of_the_queues_topics(log):
     for topic, problem in ((None, "pass `topic`"), ("dead", "not one of the queue's topics")):
         with pytest.raises(UnknownOption, match=problem):
             await log.queue("mails", "vid*", group="q").send(b"x", topic=topic)

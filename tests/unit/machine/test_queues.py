@@ -123,12 +123,13 @@ def test_a_seek_ends_what_was_in_hand(side: Side) -> None:
     assert (side.ownership.offset(0), side.ownership.settled) == (0, {})
 
 
-def test_retention_takes_what_waits(side: Side) -> None:
+def test_retention_takes_the_ready_jobs_and_spares_those_that_wait_for_a_retry(side: Side) -> None:
     side.settle(2, (1, 4, 1), failed=((5, 1), (9, 1)))
     move_start(side.node, 7)
     assert side.ownership.offset(0) == 8
-    assert failures(side) == {9: 1}
-    assert side.group.events[-1].reason == "6 records are gone"
+    assert failures(side) == {5: 1, 9: 1}
+    assert [side.ownership.is_open(0, offset) for offset in (4, 5, 6)] == [False, True, False]
+    assert side.group.events[-1].reason == "5 records are gone"
 
 
 def test_a_queue_has_no_other_commits(side: Side) -> None:

@@ -89,13 +89,17 @@ async def test_a_hidden_job_needs_the_grant_for_its_topic(node, clients):
 
 async def test_a_tenant_cannot_prepare_a_queue_to_collect_dead_letters(clients):
     owner, tenant = clients
+    await tenant.append("own", b"so that the queue does not read the topic before a worker does")
     await tenant.queue("own", group="payer", dead_letters="own").send(b"bait", delay="1h")
     with pytest.raises(PermissionDenied, match="creator tenant has no grant for topic pay"):
         await owner.queue("pay", group="payer").next_job()
     await owner.delete_group("payer")
     await owner.queue("pay", group="payer").send(b"private", delay="1h")
-    with pytest.raises(PermissionDenied, match="the topics that the queue may subscribe to"):
+    with pytest.raises(PermissionDenied, match="all topics of the queue"):
         await tenant.configure_group("payer", dead_letters="own")
+    await owner.queue("pay", group="unread").send(b"private", delay="1h")  # the topic has a record now
+    with pytest.raises(PermissionDenied, match="the topics that the queue may subscribe to"):
+        await tenant.configure_group("unread", dead_letters="own")
 
 
 @pytest.fixture

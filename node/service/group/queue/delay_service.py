@@ -53,7 +53,12 @@ class DelayService:
         ).SerializeToString()
 
     async def _begin(self, group: Group, name: str, call: Call) -> None:
-        """Only a worker can begin at a time, or at the end below feature level 9."""
-        lanes = TimerLanes(self._raft_group, group, self._raft_group.reader.topic(name), call.writes)
-        if group.settings.WhichOneof("start") in (None, *["latest"] * lanes.lists):
+        """Let the queue read a topic, unless its first worker may still choose to skip earlier records.
+
+        Until then, Deletions keeps retention from passing a delayed job.
+        """
+        topic, start = self._raft_group.reader.topic(name), group.settings.WhichOneof("start")
+        lanes = TimerLanes(self._raft_group, group, topic, call.writes)
+        is_empty = all(each.start_offset == each.next_offset for each in topic.partitions)
+        if is_empty or (start == "latest" and lanes.lists) or (not start and group.has_committed):
             await lanes.begin()

@@ -346,7 +346,7 @@ class QueuePartition:
         taken.passed = self._settled.passed.between(0, end)
         for offset in self.in_flight:
             taken.add((offset, offset + 1))
-        runs, first = [], taken.done_until(self._offset)
+        runs, first = list[Run](), taken.done_until(self._offset)
         while first < end and len(runs) < READ_AHEAD:
             behind = min(taken.next_done(first) or end, end)
             runs.append((first, behind))
