@@ -61,9 +61,17 @@ FEATURES: Final = (
     _mutant(
         "a-cancelled-timer-reopens-its-job",
         "node/machine/group/job_moves.py",
-        "_count",
-        "[each for each in moved.ended if each.offset not in waiting.cancelled]",
-        "list(moved.ended)",
+        "_end_listed",
+        "not waiting.ended.discard(each.offset) and waiting.listed",
+        "waiting.ended.discard(each.offset) or waiting.listed",
+        _JOBS,
+    ),
+    _mutant(
+        "a-backward-seek-drops-waiting-jobs",
+        "node/machine/group/waiting_jobs.py",
+        "seek",
+        "        if drops:\n",
+        "        if True:\n",
         _JOBS,
     ),
 )

@@ -63,6 +63,7 @@ USUAL: dict[str, Any] = {
     "after": None,
     "force": False,
     "dry_run": False,
+    "waiting_jobs": None,
     "topic_id": None,
     "strict": False,
     "tombstone": None,

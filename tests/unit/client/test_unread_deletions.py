@@ -194,7 +194,7 @@ def test_a_running_worker_warns_of_a_deleted_job_that_later_ones_have_overtaken(
     with log.queue("t", group="q") as queue:
         queue.next_job().nack(delay="1h")
         queue.next_job().ack()
-        log.trim_topic("t", "latest")
+        log.trim_topic("t", "latest", waiting_jobs="drop")
         eventually(lambda: "t/0: offsets 0 to 1 were deleted" in caplog.text, "the worker has warned")
 
 

@@ -158,14 +158,14 @@ async def test_a_follower_shows_the_reads_and_queues_of_the_leader(
     assert queue["ready"] + queue["delayed"] + queue["in_flight"] == 10
 
 
-async def test_waiting_jobs_are_unknown_before_the_first_worker(node: LocalNode) -> None:
+async def test_jobs_are_counted_before_the_first_worker(node: LocalNode) -> None:
     await node.create("mails")
     async with AsyncClient(node.address) as client:
         queue = client.queue("mails", group="mailer")
         await queue.send(b"later", delay="1h")
         await queue.send(b"now")
     jobs = (await ask(node, "/group?name=mailer"))["queue"]
-    assert (jobs["ready"], jobs["delayed"]) == (None, None)
+    assert (jobs["ready"], jobs["delayed"]) == (1, 1)
 
 
 async def test_the_partitions_of_delayed_jobs_are_not_counted(node: LocalNode) -> None:

@@ -73,9 +73,8 @@ class Deletions:
             )
             raise Refusal(Reason.BAD_REQUEST, problem)
         if safe_end < end and queues:
-            raise Refusal(
-                Reason.BUSY, f"{where}: the leader is still giving its delayed jobs their timers; retry"
-            )
+            problem = f"{where}: the leader is still giving its delayed jobs their timers; retry, or {_DROP}"
+            raise Refusal(Reason.BUSY, problem)
         if safe_end < end and queue is None:
             problem = f"{where} has a delayed job at offset {safe_end}, and no queue reads the topic yet"
             raise Refusal(Reason.BAD_REQUEST, f"{problem}: start a worker first, or {_DROP} to delete it")
