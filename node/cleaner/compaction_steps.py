@@ -63,7 +63,7 @@ def _start(topic: TopicFacts, files: Sequence[File], compaction: Compaction) -> 
     assert topic.backlog is not None
     last, count = topic.archived.progress or CompactionProgress(), len(topic.starts)
     dirty = {*last.young, *(number for number, size in enumerate(topic.backlog.sizes) if size)}
-    dirty |= layout.beyond(reached(topic.logged_from, files), highest(topic.starts, last.ends))
+    dirty |= layout.beyond(reached(topic.logged_from, files), highest(topic.stored, last.ends))
     if compaction.tombstones_before:
         dirty |= {number for number, tombstones in enumerate(last.tombstones) if tombstones}
     most_groups = min(GROUPS_MAX, max(1, (topic.archived.size_bytes + topic.backlog.size) // GROUP_BYTES))
@@ -81,7 +81,7 @@ def _start(topic: TopicFacts, files: Sequence[File], compaction: Compaction) -> 
 
 def _groups_by_file(topic: TopicFacts, files: Sequence[File], group_size: int) -> list[set[int]]:
     """Return, per archive file, the partition groups (partition // group_size) that have records in it."""
-    groups, begins = [], topic.starts
+    groups, begins = [], topic.stored
     for file in files:
         held = layout.beyond(file.ends, begins) | {number for number, size in enumerate(file.sizes) if size}
         groups.append({number // group_size for number in held})
@@ -124,7 +124,7 @@ def _shared_run(
 def _split(
     topic: TopicFacts, files: Sequence[File], first: int, end: int, progress: CompactionProgress
 ) -> list[tuple[int, int] | Piece]:
-    whole = Piece(files[first:end], reached(topic.starts, files[:first]), takes_log=False)
+    whole = Piece(files[first:end], reached(topic.stored, files[:first]), takes_log=False)
     parts: list[tuple[int, int] | Piece] = [(file.sum, file.size) for file in files]
     parts[first:end] = layout.by_group(whole, reached((), whole.files), progress)
     return parts
@@ -140,7 +140,7 @@ def _compact(
     pieces = [
         Piece(
             [file for file, groups in files if group in groups],
-            topic.starts,
+            topic.stored,
             takes_log=True,
             partitions=progress.partitions_of(group),
         )

@@ -40,14 +40,14 @@ def has_gap(topic: TopicFacts, files: Mapping[int, File]) -> bool:
     last = files.get(topic.archived.files[-1]) if topic.archived.files else None
     if (last is None and topic.archived.files) or topic.archived.progress:  # a compaction closes gaps
         return False
-    return not _covers(highest(topic.starts, last.ends if last else ()), topic.logged_from)
+    return not _covers(highest(topic.stored, last.ends if last else ()), topic.logged_from)
 
 
 def released(topic: TopicFacts, files: Mapping[int, File]) -> Layout | None:
     """Plan to delete a topic's archive files that hold only trimmed records. Return None if it has none."""
     archived = topic.archived
-    candidates = archived.files if archived.progress and any(topic.starts) else archived.files[:1]
-    if all(file is not None and not _covers(topic.starts, file.ends) for file in map(files.get, candidates)):
+    candidates = archived.files if archived.progress and any(topic.stored) else archived.files[:1]
+    if all(file is not None and not _covers(topic.stored, file.ends) for file in map(files.get, candidates)):
         return None
     kept = _kept(topic, archived, files)
     return _unchanged(archived, kept) if len(kept) < len(archived.files) else None
@@ -82,17 +82,17 @@ def moved(
         whole = [files[file] for file, _ in kept]
         first = len(whole)
         if logged is not None and grouping is None:
-            clean = highest(topic.starts, archived.progress.ends if archived.progress else ())
+            clean = highest(topic.stored, archived.progress.ends if archived.progress else ())
             small_bytes = topic.window.object_bytes or SMALL_BYTES
             first -= _merge_count(whole, clean, logged.size, small_bytes, is_eager=len(files) >= MANY_FILES)
         parts, is_unclean = _cleaned(topic, archived, whole[:first], step_bytes)
         if archived.remote:
             is_unclean |= _limit_downloads(topic, whole[:first], parts, download_bytes)
-        tail = Piece(whole[first:], reached(topic.starts, whole[:first]), takes_log=True)
+        tail = Piece(whole[first:], reached(topic.stored, whole[:first]), takes_log=True)
     elif is_unclean or archived is not topic.archived:
         return None
     else:
-        parts, tail = [*kept], Piece((), highest(topic.starts, topic.logged_from), takes_log=True)
+        parts, tail = [*kept], Piece((), highest(topic.stored, topic.logged_from), takes_log=True)
     if logged is not None:
         parts += by_group(tail, logged.ends, grouping) if grouping else [tail]
     layout = _unchanged(archived, parts)
@@ -125,7 +125,7 @@ def uploadable(topic: TopicFacts, files: Mapping[int, File]) -> list[File]:
 
 def uploaded(topic: TopicFacts, files: Sequence[File]) -> Layout:
     """Plan to replace these archive files of a topic with stubs."""
-    pieces = {file.sum: Piece((file,), topic.starts, takes_log=False, uploads=True) for file in files}
+    pieces = {file.sum: Piece((file,), topic.stored, takes_log=False, uploads=True) for file in files}
     archived = topic.archived
     pairs = zip(archived.files, archived.sizes, strict=True)
     return _unchanged(archived, [pieces.get(sum_, (sum_, size)) for sum_, size in pairs])
@@ -179,13 +179,13 @@ def _kept(topic: TopicFacts, archived: ArchivedTopic, files: Mapping[int, File])
     That includes a file that compaction left empty, which shows that its records were removed and not lost. A
     corrupt file's offsets are unknown, so it is kept until a later file or the whole archive is trimmed.
     """
-    if archived is topic.archived and topic.logged_from and _covers(topic.starts, topic.logged_from):
+    if archived is topic.archived and topic.logged_from and _covers(topic.stored, topic.logged_from):
         return []
     kept: list[tuple[int, int]] = []
-    covered = topic.starts
+    covered = topic.stored
     for sum_, size in zip(archived.files, archived.sizes, strict=True):
         file = files.get(sum_)
-        if file is not None and archived.progress is None and _covers(topic.starts, file.ends):
+        if file is not None and archived.progress is None and _covers(topic.stored, file.ends):
             kept.clear()
         elif file is None or not _covers(covered, file.ends):
             kept.append((sum_, size))
@@ -228,7 +228,7 @@ def _cleaned(
     begins: Sequence[int] = [0] * len(topic.starts)
     for number, file in enumerate(kept):
         if _is_unclean(topic, archived, begins, file):
-            pieces[number] = Piece((file,), highest(topic.starts, begins), takes_log=False)
+            pieces[number] = Piece((file,), highest(topic.stored, begins), takes_log=False)
         begins = highest(begins, file.ends)
     # Only files from before the oldest round can be left over, so later redactions cannot starve it.
     index = hidden.key_index or hidden.oldest.raft_index
@@ -254,7 +254,7 @@ def _limit_downloads(
     for number in sorted(rewritten, key=lambda each: kept[each].planned_after):  # none starves
         if (left_bytes := left_bytes - kept[number].size) < 0:
             parts[number], is_postponed = (kept[number].sum, kept[number].size), True
-    begins = topic.starts
+    begins = topic.stored
     for number, file in enumerate(() if topic.settings.is_tiered else kept):
         if file.is_remote and number not in rewritten:
             if (left_bytes := left_bytes - file.size) < 0:

@@ -85,6 +85,8 @@ class Plan:
     """The actions of one cleaning pass. All are quick except `rewrites`, which write archive files."""
 
     trims: dict[int, Sequence[int]] = field(default_factory=dict)  # new start offsets, by topic id
+    # By topic id: the log's size limit deletes the spared jobs before these offsets.
+    dropped_jobs: dict[int, Sequence[int]] = field(default_factory=dict)
     drop: Drop | None = None
     rolls: bool = False  # the active segment must be sealed
     drop_undos: list[int] = field(default_factory=list)  # topics whose undo files are deleted

@@ -4,7 +4,8 @@ Every reader selects here, so these rules for offsets without a record hold for 
 
 - Compacted and redacted records are skipped, and so are transaction markers. Each caller chooses an Isolation
   for the batches of open and aborted transactions, and for private jobs.
-- An offset before the partition's start is refused.
+- An offset before the partition's start is refused. An Isolation that sees private jobs may begin at the
+  first spared job instead. Of the batches before the start, it gets only those with a spared job.
 - A selection ends before records that were declared lost. An offset among them is refused, unless the caller
   passes `on_lost`: that is called, and the selection skips to the end of the gap.
 
@@ -26,7 +27,9 @@ from typing import TypeVar
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.session_tokens import token_at
+from quorumlog.node.machine.group.offset_set import OffsetSet
 from quorumlog.node.machine.machine import LogMachine
+from quorumlog.node.machine.spared_records import SparedRecords
 from quorumlog.node.machine.topics import Topic, check_name, unknown_partition
 from quorumlog.node.reading.object_store import ObjectStore
 from quorumlog.node.reading.remote_cache import RemoteCache, StillDownloading
@@ -36,6 +39,7 @@ from quorumlog.node.reading.selection import (
     OnLost,
     Selection,
     TopicPartition,
+    Trimmed,
     ignore_lost,
 )
 from quorumlog.node.reading.traffic import Traffic
@@ -125,11 +129,20 @@ class Reader:
             raise Refusal.of(unknown_partition(topic, partition))
         return TopicPartition(topic, partition)
 
-    def check_offset(self, place: TopicPartition, offset: int) -> None:
+    def check_offset(
+        self, place: TopicPartition, offset: int, isolation: Isolation = Isolation.COMMITTED
+    ) -> None:
         """Raise Refusal if the offset is outside the readable range. The partition's end is valid."""
         self.check_topic(place.topic)
-        if not place.partition.start_offset <= offset <= place.partition.next_offset:
-            raise self._out_of_range(place, offset)
+        earliest = place.partition.start_offset
+        if offset < earliest and isolation.sees_private_jobs:
+            earliest = self.spared(place.topic).stored_start(place.number)
+        if not earliest <= offset <= place.partition.next_offset:
+            raise self._out_of_range(place, offset, earliest)
+
+    def spared(self, topic: Topic) -> SparedRecords:
+        """Return a topic's spared jobs, as of now."""
+        return SparedRecords(self._machine.groups, topic)
 
     def check_not_lost(self, place: TopicPartition, offset: int) -> None:
         """Raise Refusal if the offset is among records that were declared lost."""
@@ -274,9 +287,12 @@ class Reader:
 
     def is_outdated(self, selected: Selection) -> bool:
         """Return whether records of a selection were deleted after it was made, so it must not be served."""
-        return selected.applied_index != self._machine.applied_index and self.has_deleted(
-            selected.place, selected.offset, selected.next_offset, selected.applied_index, selected.hidden
-        )
+        if selected.applied_index == self._machine.applied_index:
+            return False
+        place, first, end = selected.place, selected.offset, selected.next_offset
+        if selected.trimmed is not None and selected.trimmed.start == place.partition.start_offset:
+            return self._has_erased(place, first, end, selected.applied_index, selected.hidden)
+        return self.has_deleted(place, first, end, selected.applied_index, selected.hidden)
 
     def has_deleted(
         self, place: TopicPartition, first: int, end: int, since_index: int, hidden: Sequence[int] = ()
@@ -286,9 +302,16 @@ class Reader:
         `hidden` has those that were already redacted. The topic's deletion counts, too. Compaction does not:
         any reader may get a superseded record, and one that waits long could be overtaken again and again.
         """
+        return first < place.partition.start_offset or self._has_erased(
+            place, first, end, since_index, hidden
+        )
+
+    def _has_erased(
+        self, place: TopicPartition, first: int, end: int, since_index: int, hidden: Sequence[int]
+    ) -> bool:
         machine, topic = self._machine, place.topic
         topic_id, number = topic.topic_id, place.number
-        if first < topic.partitions[number].start_offset or machine.topics.with_id(topic_id) is not topic:
+        if machine.topics.with_id(topic_id) is not topic:
             return True
         if topic.thinned_at <= since_index:
             return False
@@ -333,7 +356,7 @@ class Reader:
             and newest.body_bytes <= max_bytes
         ):
             return newest
-        self.check_offset(place, offset)
+        self.check_offset(place, offset, isolation)
         partition = place.partition
         end = isolation.end_of(partition) if stop is None else min(stop, isolation.end_of(partition))
         lost_records = self._machine.lost_records
@@ -346,24 +369,45 @@ class Reader:
             end = min(end, gap.start)
         located: Sequence[Located] = ()
         gap_end = last_index = 0
-        if offset < end:
+        first, trimmed = offset, None
+        if offset < partition.start_offset:
+            first = gap_end = min(end, self.spared(place.topic).next_stored(place.number, offset))
+            trimmed = Trimmed(partition.start_offset, OffsetSet())
+        if first < end:
             before = end if end < partition.next_offset else None
             try:
-                located = self._machine.offset_indexes.rows(
-                    *place.key, offset, max_bytes, max_batches, before
-                )
+                located = self._machine.offset_indexes.rows(*place.key, first, max_bytes, max_batches, before)
                 if located and with_bodies and type(located[0][0]) is not int:
-                    located = self.remote.with_bodies(place.key, offset, located)
+                    located = self.remote.with_bodies(place.key, first, located)
             except ObjectLost as error:
-                raise self._with_offsets(error, place, offset) from None
-            if not located and not self._machine.offset_indexes.is_archived(*place.key, offset):
-                raise _not_here(place, offset)  # this node lacks records after the replicated start
+                raise self._with_offsets(error, place, first) from None
+            if not located and not self._machine.offset_indexes.is_archived(*place.key, first):
+                raise _not_here(place, first)  # this node lacks records after the replicated start
             gap_end, last_index = (0, located[-1][1].raft_index) if located else (end, 0)
             if located and place.topic.has_transactions:
                 located, gap_end = self._visible(place, located, isolation)
+            if located and trimmed is not None:
+                located, gap_end, trimmed = self._with_spared(place, located, gap_end)
         selected = self._selection(place, offset, isolation, on_lost, located, gap_end)
-        selected.last_index = last_index
+        selected.last_index, selected.trimmed = last_index, trimmed
         return selected
+
+    def _with_spared(
+        self, place: TopicPartition, located: Sequence[Located], gap_end: int
+    ) -> tuple[list[Located], int, Trimmed]:
+        """Drop the trimmed batches without a spared job. Also return the end of a resulting gap, or 0."""
+        start, end = place.partition.start_offset, located[-1][1].next_offset
+        spared = self.spared(place.topic).between(place.number, located[0][1].base_offset, min(start, end))
+        kept = [
+            (holder, row)
+            for holder, row in located
+            if row.next_offset > start or spared.count(row.base_offset, row.next_offset)
+        ]
+        return (
+            kept,
+            gap_end or (0 if kept and kept[-1][1].next_offset == end else end),
+            Trimmed(start, spared),
+        )
 
     def _with_offsets(self, error: ObjectLost, place: TopicPartition, offset: int) -> ObjectLost:
         end = self._log.archive.files_of(place.topic.topic_id).summaries[error.stub].ends[place.number]
@@ -441,8 +485,8 @@ class Reader:
             and newest.place.topic is place.topic
         )
 
-    def _out_of_range(self, place: TopicPartition, offset: int) -> Refusal:
-        earliest, latest = place.partition.start_offset, place.partition.next_offset
+    def _out_of_range(self, place: TopicPartition, offset: int, earliest: int) -> Refusal:
+        latest = place.partition.next_offset
         problem = f"{place.topic.name}/{place.number}: offset: expected {earliest} to {latest}, got {offset}"
         return Refusal(
             Reason.OFFSET_OUT_OF_RANGE,

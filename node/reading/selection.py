@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, fields
 from enum import Enum
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
+from quorumlog.node.machine.group.offset_set import OffsetSet
 from quorumlog.node.machine.topics import Partition, Topic
 from quorumlog.node.reading.traffic import TopicTraffic
 from quorumlog.proto.batch import ENCODING_MERGED
@@ -24,7 +25,10 @@ ROW_BYTES = 128
 
 
 class Isolation(Enum):
-    """Whether a reader sees the batches of open and aborted Kafka transactions, and private jobs."""
+    """Whether a reader sees the batches of open and aborted Kafka transactions, and private jobs.
+
+    One that sees private jobs also sees the spared jobs before a partition's start.
+    """
 
     COMMITTED = "read_committed"  # it stops at the last stable offset, and skips aborted batches
     UNCOMMITTED = "read_uncommitted"
@@ -70,6 +74,13 @@ def ignore_lost(_place: TopicPartition, _offsets: range) -> None:
     """The `OnLost` of a read that delivers no records to a consumer, or whose result lists the gaps."""
 
 
+class Trimmed(NamedTuple):
+    """Describes a selection that begins before the start of its partition."""
+
+    start: int  # of the partition
+    spared: OffsetSet  # the jobs before it in the selected batches
+
+
 @dataclass(slots=True)
 class Selection:
     """The stored batches that were chosen to answer a fetch at `offset`. It is falsy if there are none.
@@ -96,6 +107,7 @@ class Selection:
     has_kafka_batches: bool = False
     has_merged_batches: bool = False
     cut_at: int = 0  # a translated message ends before this offset; 0: it has all batches
+    trimmed: Trimmed | None = None
 
     def __bool__(self) -> bool:
         return bool(self.located or self.gap_end)
@@ -170,7 +182,16 @@ class Selection:
             last_index=self.last_index,
             has_kafka_batches=self.has_kafka_batches,
             has_merged_batches=self.has_merged_batches,
+            trimmed=self.trimmed,
         )
+
+    def unwanted(self) -> Sequence[int]:
+        """Return `hidden`, and the offsets of its batches that are trimmed and not spared, ascending."""
+        if self.trimmed is None:
+            return self.hidden
+        start, spared = self.trimmed
+        ranges = (range(row.base_offset, min(row.next_offset, start)) for _, row in self.located)
+        return sorted({each for offsets in ranges for each in offsets}.difference(spared).union(self.hidden))
 
     def become(self, other: Selection) -> None:
         """Take over a later selection for the same read, because the batches of this one have moved."""

@@ -6,6 +6,7 @@ Those are dead letters, and the delayed jobs that wait in a hidden topic; see pr
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping
+from functools import partial
 from typing import Final
 
 from quorumlog.node.base.yield_budget import yield_now
@@ -70,10 +71,12 @@ async def dead_letters_of(
     for letters in _letter_topics(machine, machine.groups.queues_of(topic.topic_id)):
         for number, partition in enumerate(letters.partitions[:]):
             place, end = TopicPartition(letters, number), partition.stable_offset
-            if partition.start_offset == end or machine.topics.with_id(letters.topic_id) is None:
+            spared = partial(raft_group.reader.spared, letters)  # a dead letter can be a job, too
+            if spared().stored_start(number) == end or machine.topics.with_id(letters.topic_id) is None:
                 continue
             first, _ = await raft_group.lookups.offset_at_time(place, since_ms)
-            while (first := max(first, partition.start_offset)) < end:
+            first = first if first > partition.start_offset else 0
+            while (first := spared().next_stored(number, first)) < end:
                 batches, first = await read_batches(raft_group, place, range(first, end), _READ_BYTES)
                 found = [
                     batch.offset(position)

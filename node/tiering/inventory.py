@@ -110,12 +110,13 @@ async def locate(raft_group: RaftGroup, topic_id: int, stub: int) -> Located | N
         archive.require_all(topic_id)
         files = archive.files_of(topic_id)
         summary, ranges = files.summaries[stub], []
+        starts = raft_group.reader.spared(topic).stored_starts()
         for number, end in enumerate(summary.ends):
             extents, _ = files.partition(number)
             slot = bisect_left(extents.ends, end)
             is_own = slot < len(extents.ends) and extents.files[slot] == stub
             first = (extents.ends[slot - 1] if slot else 0) if is_own else end
-            ranges.append(range(max(first, topic.partitions[number].start_offset), end))
+            ranges.append(range(max(first, starts[number]), end))
         assert summary.remote is not None
         return Located(topic, summary.remote, ranges)
 

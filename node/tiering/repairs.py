@@ -20,6 +20,7 @@ from quorumlog.node.base import threads
 from quorumlog.node.cleaner import layout
 from quorumlog.node.cleaner.facts import Facts
 from quorumlog.node.cleaner.plan import Refill, Rewrite
+from quorumlog.node.machine.spared_records import spared_in, stored_starts_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.tiering.inventory import Located
 from quorumlog.node.tiering.keeper import ManifestKeeper
@@ -93,7 +94,7 @@ class Repairs:
             if not self._is_listed(order):
                 self.finish(stub, "")
             elif topic is not None and file is not None and stub in topic.archived.remote:
-                starts = layout.highest(topic.starts, [each.start for each in order.lost.ranges])
+                starts = layout.highest(topic.stored, [each.start for each in order.lost.ranges])
                 return Rewrite(topic, layout.refilled(topic, file, starts, order.refill))
         return None
 
@@ -136,7 +137,7 @@ def _objects(
 ) -> Iterable[tuple[str, list[range]]]:
     """Return the name and the offsets of each file that another history lists for a topic."""
     files = next((each.files for each in state.archived if each.topic_id == topic_id), ())
-    partitions = next((each.partitions for each in state.topics if each.topic_id == topic_id), ())
+    topic = next((each for each in state.topics if each.topic_id == topic_id), entry_pb2.TopicState())
     sizes = bucket.listing(prefix_of(folder, topic_id))
     names = {name.stub: text for text in sizes if (name := ObjectName.parse(text))}
 
@@ -147,5 +148,5 @@ def _objects(
             except (KeyError, Corrupt):  # it is local there, or lost too
                 yield None
 
-    ranges = covered(reaches(), [each.start_offset for each in partitions])
+    ranges = covered(reaches(), stored_starts_of(topic, spared_in(state).get(topic_id, {})))
     return [(names[stub], each) for stub, each in zip(files, ranges, strict=True) if each]

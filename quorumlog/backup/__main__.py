@@ -115,10 +115,11 @@ def _reset(job: Mapping[str, Any], target: Target) -> object:
     path, new = Path(_required(job, "directory")).absolute(), Path(_required(job, "to"))
 
     async def make(source: Source) -> Backup:
-        return await BackupMaker(source, target, 0, Progress(), warn=_warn).make()
+        return await BackupMaker(source, target, 0, Progress(), warn=_warn, left_out=left_out).make()
 
     with read_directory(path, _keyring(job)) as stopped:
         inherited = stopped.leave_remote()
+        left_out = {key: each.ends for key, each in inherited.topics.items()} if inherited else {}
         backup = asyncio.run(make(stopped))
         restore(
             backup,

@@ -14,6 +14,9 @@ from quorumlog.backup.index import Backup, BackupError, BackupFile, BackupTopic
 from quorumlog.backup.manifest_choice import ManifestChoice, former_names
 from quorumlog.backup.target import S3Target
 from quorumlog.node.machine.feature_level import NEWEST_LEVEL
+from quorumlog.node.machine.group import waiting_jobs
+from quorumlog.node.machine.group.ownership import Ownership
+from quorumlog.node.machine.spared_records import queue_partitions, spared_in, stored_starts_of
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.entry_pb2 import BucketManifest
 from quorumlog.storage.archive.upload import Description
@@ -113,10 +116,10 @@ class BucketSource(S3Target):
         for stub in next((each.files for each in state.archived if each.topic_id == topic.topic_id), ()):
             name = names.pop(stub, None)
             objects.append(name and self._verified(name, sizes[str(name)], topic.name))
+        starts = stored_starts_of(topic, spared_in(state).get(topic.topic_id, {}))
         if None in objects:
             for name in sorted(names.values(), key=lambda each: each.replaces, reverse=True):
-                self._substitute(objects, name, sizes[str(name)], topic, state.lost)
-        starts = [each.start_offset for each in topic.partitions]
+                self._substitute(objects, name, sizes[str(name)], topic, starts, state.lost)
         ranges = list(covered((each and each.reach for each in objects), starts))
         for number, partition in enumerate(topic.partitions):
             own = [each[number] for each in ranges if number < len(each)]
@@ -124,7 +127,7 @@ class BucketSource(S3Target):
                 if (declared.topic_id, declared.partition) == (topic.topic_id, number):
                     own.append(range(declared.first, declared.end))
             end = max([partition.start_offset, *(each.stop for each in own)])
-            for gap in uncovered(range(partition.start_offset, end), own):
+            for gap in uncovered(range(starts[number], end), own):
                 state.lost.append(_lost(topic.topic_id, number, gap))
             if end < partition.next_offset:
                 self.not_uploaded.append(_lost(topic.topic_id, number, range(end, partition.next_offset)))
@@ -138,10 +141,10 @@ class BucketSource(S3Target):
         name: ObjectName,
         size: int,
         topic: entry_pb2.TopicState,
+        starts: Sequence[int],
         lost: Sequence[entry_pb2.LostRange],
     ) -> None:
         """Insert a released object where the list has a local or lost file, if its offsets fit there."""
-        starts = [each.start_offset for each in topic.partitions]
         try:
             reach = Reach.of(open_object(self, str(name), size))
         except Corrupt:
@@ -188,7 +191,15 @@ def _free_slot(objects: Sequence[_Object | None], reach: Reach, starts: Sequence
 def _move_starts(
     state: entry_pb2.StateSnapshot, starts: Mapping[tuple[int, int], int]
 ) -> list[entry_pb2.LostRange]:
-    """Raise the start offsets of partitions, and return the offsets that this removes."""
+    """Raise the start offsets of partitions, and return the offsets that this removes.
+
+    The spared jobs before those offsets end too, because they may have been erased.
+    """
+    for own in queue_partitions(state):
+        ownership = Ownership.of(own)
+        for number in waiting_jobs.partitions_with_spared(ownership):
+            if waiting_jobs.drop_spared(ownership, number, starts.get((own.topic_id, number), 0)):
+                own.CopyFrom(ownership.to_state(own.topic_id))
     removed = []
     for topic in state.topics:
         for number, partition in enumerate(topic.partitions):

@@ -5,7 +5,16 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator, Sequence, Set
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Callable,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+    Set,
+)
 from contextlib import AbstractAsyncContextManager, aclosing, suppress
 from copy import deepcopy
 from dataclasses import replace
@@ -18,6 +27,8 @@ from quorumlog.backup.checker import SUSPECT, is_intact, suspicion_of
 from quorumlog.backup.index import FILES, FORMAT, MERGED_FORMAT, Backup, BackupError, BackupFile, BackupTopic
 from quorumlog.backup.lock import Lock
 from quorumlog.backup.target import FILES_AT_ONCE, MemoryFiles, Target
+from quorumlog.node.machine.group.offset_set import OffsetSet
+from quorumlog.node.machine.spared_records import spared_in, stored_starts_of
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.delays import without_hidden_names
 from quorumlog.proto.features import Feature
@@ -120,11 +131,13 @@ class BackupMaker:
         *,
         is_full: bool = False,
         warn: Callable[[str], None] = lambda problem: None,
+        left_out: Mapping[int, Sequence[int]] | None = None,
     ) -> None:
         """Prepare a backup of `source` into `target`. With `is_full`, no earlier backup's files are reused.
 
         `bytes_per_s` limits the read rate; 0 means no limit. `report` is called with the bytes read so far
-        and the topic, and `warn` with the reason for each wait or retry.
+        and the topic, and `warn` with the reason for each wait or retry. Not even spared jobs are copied from
+        before the offsets in `left_out`, which are by topic id.
         """
         self._source = source
         self._target = target
@@ -132,6 +145,9 @@ class BackupMaker:
         self._report = report
         self._is_full = is_full
         self._warn = warn
+        self._left_out = left_out or {}
+        self._spared: dict[int, dict[int, OffsetSet]] = {}  # of this attempt's snapshot: see spared_in()
+        self._spared_read: list[tuple[int, int, OffsetSet]] = []  # those that it has read, with their place
         self._done = 0
         self._began_s = asyncio.get_running_loop().time()
         self._intact: set[str] = set()  # files in the target that this backup has checked or written
@@ -186,12 +202,13 @@ class BackupMaker:
         self._began_s = asyncio.get_running_loop().time()
         for attempt in range(1, ATTEMPTS + 1):
             cluster, state = await self._source.state()
+            self._spared, self._spared_read = spared_in(state), []
             backup = await self._attempt(backup_id, cluster, state)
             overtaken = [topic.name for topic in state.topics if topic.topic_id in self._source.overtaken]
             self._urgent |= self._source.overtaken
             why = "" if self._source.is_leased else ", because the leader did not postpone retention"
             _, later = await self._source.state()
-            changed = overtaken or list(_compacted_or_deleted(state, later))
+            changed = overtaken or list(_compacted_or_deleted(state, later)) or self._with_ended_jobs(later)
             if not changed:
                 return backup
             names = ", ".join(changed[:3])
@@ -203,6 +220,16 @@ class BackupMaker:
             problem = "retention deletes records faster than they are copied: raise --rate or the retention"
             raise BackupError(f"{names}: {problem}")
         raise BackupError(f"{names}: topic compacted or deleted during every backup attempt: try again later")
+
+    def _with_ended_jobs(self, later: entry_pb2.StateSnapshot) -> list[str]:
+        """Return the topics whose spared jobs may have ended before they were read, which deletes them."""
+        spared = spared_in(later) if self._spared_read else {}
+        topic_ids = {
+            topic_id
+            for topic_id, number, jobs in self._spared_read
+            if not all(map(spared.get(topic_id, {}).get(number, OffsetSet()).__contains__, jobs))
+        }
+        return [topic.name for topic in later.topics if topic.topic_id in topic_ids]
 
     async def _attempt(self, backup_id: str, cluster: str, state: entry_pb2.StateSnapshot) -> Backup:
         """Back up the snapshot `state` and the records that it covers, reusing files of earlier backups."""
@@ -316,16 +343,18 @@ class BackupMaker:
         Yields a BackupTopic that describes the progress after each new file. The last one is complete.
         """
         ends = tuple(partition.next_offset for partition in topic.partitions)
-        starts = clean = tuple(partition.start_offset for partition in topic.partitions)
+        starts = clean = self._starts(topic)
+        trimmed = [partition.start_offset for partition in topic.partitions]
         files: list[BackupFile] = []
         reached: Sequence[int] = ()
         if known is not None and known.thinned_at == topic.thinned_at:
             if self._copied:  # reading the oldest records again would only renew the race with retention
-                clean = known.starts
+                clean, trimmed = known.starts, []
             for file, file_ends in known.files_with_ends():
                 is_needed = _overlap((file.starts, file_ends), (starts, ends))
-                has_trimmed = _overlap((file.starts, file_ends), (known.starts, clean))
+                has_trimmed = _overlap((file.starts, file_ends), ((), trimmed))  # spared jobs may have ended
                 grows = file is known.files[-1] and file.size < SMALL_BYTES and file_ends != ends
+                grows = grows and not (self._copied and topic.topic_id in self._spared)
                 if is_needed and not has_trimmed and not grows and await self._is_reusable(file):
                     files += [each async for each, _ in self._read(topic, reached, file.starts, state)]
                     files.append(file)
@@ -335,6 +364,11 @@ class BackupMaker:
             files.append(file)
             yield replace(whole, ends=file_ends, files=tuple(files))
         yield replace(whole, files=tuple(files))
+
+    def _starts(self, topic: entry_pb2.TopicState) -> tuple[int, ...]:
+        """Return each partition's first offset to copy."""
+        stored = stored_starts_of(topic, self._spared.get(topic.topic_id, {}))
+        return tuple(map(max, zip_longest(stored, self._left_out.get(topic.topic_id, ()), fillvalue=0)))
 
     async def _is_reusable(self, file: BackupFile) -> bool:
         """Return whether an earlier backup's file has the right size and, if a check is due, checksum."""
@@ -353,13 +387,16 @@ class BackupMaker:
         state: entry_pb2.StateSnapshot,
     ) -> AsyncIterator[tuple[BackupFile, tuple[int, ...]]]:
         """Copy records from offsets `firsts` to `ends` into files; yield each file and its end offsets."""
-        starts = [partition.start_offset for partition in topic.partitions]
+        starts = self._starts(topic)
         extents = tuple(
             (min(max(start, first), end), end)
             for start, first, end in zip_longest(starts, firsts, ends, fillvalue=0)
         )
         if all(first == end for first, end in extents):
             return
+        for number, jobs in self._spared.get(topic.topic_id, {}).items():
+            if number < len(extents):
+                self._spared_read.append((topic.topic_id, number, jobs.between(*extents[number])))
         raft_index, with_timestamps = state.raft_index, Feature.TIMESTAMPS.is_in(state.feature_level)
         order = RewriteRequest(
             topic.topic_id, 0, (), (), raft_index + 1, extents, with_timestamps=with_timestamps

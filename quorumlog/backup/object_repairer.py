@@ -21,6 +21,7 @@ from quorumlog.client.admin.tiering import (
 )
 from quorumlog.client.aio import AsyncClient, connection_of
 from quorumlog.client.base.errors import InvalidRequest
+from quorumlog.node.machine.spared_records import spared_in
 from quorumlog.proto import service_pb2
 from quorumlog.proto.entry_pb2 import StateSnapshot
 from quorumlog.storage.format.remote_file import ObjectName, refills_of
@@ -78,7 +79,7 @@ def _sources(
         for file, ends in topic.files_with_ends()
         if overlap([range(*pair) for pair in zip_longest(file.starts, ends, fillvalue=0)], wanted)
     ]
-    covered = []
+    covered, spared = [], spared_in(state).get(topic_id, {})
     for each in ranges:
         own = partitions[each.partition]
         gaps = [
@@ -86,6 +87,7 @@ def _sources(
             for x in state.lost
             if (x.topic_id, x.partition) == (topic_id, each.partition)
         ]
-        for part in uncovered(range(own.start_offset, own.next_offset), gaps):
+        start = spared[each.partition].first_from(0) if each.partition in spared else own.start_offset
+        for part in uncovered(range(start, own.next_offset), gaps):
             covered.append(service_pb2.OffsetRange(partition=each.partition, first=part.start, end=part.stop))
     return files, covered

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -30,10 +30,12 @@ def open_records(target: Target, file: BackupFile) -> BatchFile:
     return BatchFile.of_archive(memory.file_system, Path(file.name))
 
 
-def rows_of(file: BatchFile, topic: entry_pb2.TopicState) -> Iterator[tuple[int, BatchRow]]:
-    """Yield (partition number, index entry) for each batch in a backup file, except trimmed batches."""
-    for number, partition in enumerate(topic.partitions):
-        offset = max(partition.start_offset, file.offset_index.first_offset(topic.topic_id, number) or 0)
+def rows_of(
+    file: BatchFile, topic: entry_pb2.TopicState, starts: Sequence[int] = ()
+) -> Iterator[tuple[int, BatchRow]]:
+    """Yield (partition number, index entry) for each batch in a file, from `starts` or the topic's start."""
+    for number, start in enumerate(starts or [each.start_offset for each in topic.partitions]):
+        offset = max(start, file.offset_index.first_offset(topic.topic_id, number) or 0)
         while rows := file.offset_index.rows(topic.topic_id, number, offset, _BYTES_AT_ONCE, _ROWS_AT_ONCE):
             yield from ((number, row) for row in rows)
             offset = rows[-1].next_offset

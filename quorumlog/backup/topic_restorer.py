@@ -10,7 +10,6 @@ records of pending redactions.
 from __future__ import annotations
 
 import asyncio
-from bisect import bisect_left
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from dataclasses import replace
@@ -30,6 +29,8 @@ from quorumlog.client.producer.producer import AsyncProducer
 from quorumlog.copying.columns import SourceColumns, TargetColumns
 from quorumlog.node.machine.bucket import BUCKET
 from quorumlog.node.machine.feature_level import NEWEST_LEVEL
+from quorumlog.node.machine.group.offset_set import OffsetSet
+from quorumlog.node.machine.spared_records import spared_in, stored_starts_of
 from quorumlog.node.machine.transaction_index import PartitionTransactions
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import BadBatch, decode_batch
@@ -64,6 +65,7 @@ class TopicRestorer:
         self._done = 0
         self._aborted: dict[int, AbortedRanges] = {}  # by partition
         self._redacted: dict[int, set[int]] = {}  # offsets, by partition
+        self._spared: dict[int, OffsetSet] = {}  # likewise
 
     async def restore(
         self,
@@ -103,10 +105,11 @@ class TopicRestorer:
             if each.topic_id == topic.topic_id
             for part in each.partitions
         }
+        self._spared = spared_in(state).get(topic.topic_id, {})
         # If a file is corrupt or a key is missing, fail before the topic is created.
         for file in wanted[0].files:
             batch_file = await asyncio.to_thread(open_records, target, file)
-            for _, row in rows_of(batch_file, topic):
+            for _, row in rows_of(batch_file, topic, stored_starts_of(topic, self._spared)):
                 self._keyring.decrypt(row, batch_file.read(row.position, row.body_size))
         if keeps_all:
             for limit_name in _SIZE_LIMITS:
@@ -208,7 +211,7 @@ class TopicRestorer:
         """Yield the records batch by batch, those of each partition in order."""
         for file in backed.files:
             batch_file = await asyncio.to_thread(open_records, target, file)
-            for number, stored in rows_of(batch_file, topic):
+            for number, stored in rows_of(batch_file, topic, stored_starts_of(topic, self._spared)):
                 if stored.is_private or is_aborted(self._aborted.get(number, {}), stored):
                     continue
                 row, body = self._keyring.decrypt(stored, batch_file.read(stored.position, stored.body_size))
@@ -220,18 +223,19 @@ class TopicRestorer:
                     self._skip(topic, number, row, error)
                     continue
                 # Some records may be deleted.
-                first = bisect_left(
-                    columns.offset_deltas, topic.partitions[number].start_offset - row.base_offset
-                )
+                start, deleted = topic.partitions[number].start_offset, self._redacted.get(number, set())
+                if trimmed := range(row.base_offset, min(row.next_offset, start)):
+                    spared = self._spared.get(number, ())
+                    deleted = deleted | {each for each in trimmed if each not in spared}
                 batch = RecordBatch(
-                    topic.name, number, row.base_offset, row.append_time_ms, columns, first, len(columns)
+                    topic.name, number, row.base_offset, row.append_time_ms, columns, 0, len(columns)
                 )
-                for part in _without(batch, self._redacted.get(number, set())):
+                for part in _without(batch, deleted):
                     yield part
 
     def _skip(self, topic: entry_pb2.TopicState, number: int, row: BatchRow, error: BadBatch) -> None:
         first = max(row.base_offset, topic.partitions[number].start_offset)
-        if first >= self._warned_before[number]:
+        if self._warned_before[number] <= first < row.next_offset:
             self._warned_before[number] = row.next_offset
             self.skipped_records += min(row.count, row.next_offset - first)
             offsets = f"offsets {first} to {row.next_offset - 1}"

@@ -14,7 +14,7 @@ import struct
 import tempfile
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from hashlib import blake2b
 from pathlib import Path
 from typing import IO, Final
@@ -29,6 +29,7 @@ _READ_BYTES: Final = _NOTE.size << 15
 # Flags stored with the record's number.
 _TOMBSTONE: Final = 1 << 62
 _GOES: Final = 1 << 63  # the record is deleted even if it is the newest
+_PINNED: Final = 1 << 61  # the record is retained even if it is not
 
 
 class NewestRecords:
@@ -40,6 +41,8 @@ class NewestRecords:
         self.tombstones = 0  # retained tombstones
         self.tombstones_in = Counter[int]()  # by partition
         self.last_gone: dict[int, int] = {}  # by partition: the number of the last deleted tombstone
+        self.outliving: set[int] = set()  # the numbers of pinned records whose key a later tombstone deletes
+        self._has_pinned = False
         self._directory = directory
         self._memory_bytes = memory_bytes
         self._buckets = [bytearray() for _ in range(BUCKETS)]
@@ -55,11 +58,20 @@ class NewestRecords:
         for each in range(self._number(partition, count), self.count):
             self._stays[each >> 3] |= 1 << (each & 7)
 
-    def add(self, partition: int, columns: BatchColumns, *, tombstones_go: bool, exempt: int = 0) -> None:
+    def add(
+        self,
+        partition: int,
+        columns: BatchColumns,
+        *,
+        tombstones_go: bool,
+        exempt: int = 0,
+        pinned: Iterable[int] = (),
+    ) -> None:
         """Record a batch's keys for compaction. The caller must add batches in partition and offset order.
 
         `tombstones_go` lets compaction delete the batch's tombstones. Its last `exempt` records never count
-        as tombstones, so they neither expire nor make another compaction due.
+        as tombstones, so they neither expire nor make another compaction due. The records at the positions
+        `pinned` stay readable whatever `kept` says, so their keys' tombstones do not expire.
         """
         if columns.keys is None:
             self.add_retained(partition, len(columns))
@@ -67,6 +79,8 @@ class NewestRecords:
         number = self._number(partition, len(columns))
         prefix = blake2b(self._secret + partition.to_bytes(4, "little"), digest_size=16)
         first_exempt = self.count - exempt
+        pins = {number + position for position in pinned}
+        self._has_pinned |= bool(pins)
         for key, value in zip(columns.keys, columns.values, strict=True):
             if key is None:
                 self._stays[number >> 3] |= 1 << (number & 7)
@@ -76,6 +90,8 @@ class NewestRecords:
                 digest = sum_.digest()
                 is_value = value is not None or number >= first_exempt
                 flags = 0 if is_value else _TOMBSTONE | _GOES if tombstones_go else _TOMBSTONE
+                if pins and number in pins:
+                    flags |= _PINNED
                 self._buckets[digest[0] | (digest[1] & 3) << 8] += _NOTE.pack(digest, number | flags)
             number += 1
         self._noted += _NOTE.size * len(columns)
@@ -107,8 +123,15 @@ class NewestRecords:
         for bucket in range(BUCKETS):
             # The buckets are in record order, so the dictionary ends up with the last number of each key.
             newest: dict[bytes, int] = {}
+            pins: list[tuple[bytes, int]] = []
             for notes in self._drain(bucket):
                 newest.update(_NOTE.iter_unpack(notes))
+                if self._has_pinned:
+                    pins += [each for each in _NOTE.iter_unpack(notes) if each[1] & _PINNED]
+            for digest, noted in pins:
+                last = newest[digest] = newest[digest] & ~(_GOES | _PINNED)
+                if last & _TOMBSTONE and last & _PINNED - 1 != noted & _PINNED - 1:
+                    self.outliving.add(noted & _PINNED - 1)
             for noted in newest.values():
                 if noted & _GOES:
                     self._note_gone(noted & _TOMBSTONE - 1)

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any, TypeAlias
 
+from quorumlog.storage.archive.filtering import within
 from quorumlog.storage.errors import Corrupt, StorageError
 from quorumlog.storage.format.aborted import AbortedRange, AbortedRanges
 from quorumlog.storage.format.offset_index import BatchRow
@@ -43,6 +45,28 @@ class RewriteRequest:
     uploads_to: str = ""
     object_bytes: int = 0  # the last file of a result is not uploaded if it is smaller
     objects: tuple[str, ...] = ()  # archive files in the bucket, read in place of a lost object
+    # By partition, and only for a topic with jobs.
+    spared: tuple[tuple[int, ...], ...] = ()  # ascending offsets that only a redaction removes
+    readable_from: tuple[int, ...] = ()  # before this offset, only the spared records are retained
+    held_from: tuple[int, ...] = ()  # compaction removes nothing from this offset on
+
+    def readable_start(self, partition: int) -> int:
+        """Return the first offset that ordinary readers see."""
+        return max(self.extents[partition][0], self.readable_from[partition] if self.readable_from else 0)
+
+    def trimmed(self, partition: int, row: BatchRow) -> Sequence[int]:
+        """Return the offsets of a batch that are trimmed and not spared, ascending."""
+        offsets = range(row.base_offset, min(row.next_offset, self.readable_start(partition)))
+        spared = set(within(row, self.spared[partition])) if offsets and self.spared else None
+        return [each for each in offsets if each not in spared] if spared else offsets
+
+    def pinned(self, partition: int, row: BatchRow) -> set[int]:
+        """Return the offsets of a batch that compaction must retain."""
+        offsets = set(within(row, self.spared[partition])) if self.spared else set()
+        if self.held_from:
+            first = max(row.base_offset, self.held_from[partition], self.readable_start(partition))
+            offsets.update(range(first, row.next_offset))
+        return offsets
 
     def compacts(self, row: BatchRow) -> bool:
         """Return whether compaction applies to a batch: it was requested, and the batch is old enough."""
@@ -75,7 +99,7 @@ class RewriteRequest:
     def from_json(cls, text: str) -> RewriteRequest:
         """Parse the output of `to_json`."""
         fields = _read(text)
-        for name in ("extents", "redacted", "rewinds", "aborted"):
+        for name in ("extents", "redacted", "rewinds", "aborted", "spared"):
             fields[name] = tuple(map(tuple, fields[name]))
         return cls(**fields)
 

@@ -7,15 +7,18 @@ Finally, the new files are verified against the original records.
 
 A malformed batch is copied unchanged unless it is redacted. Some Kafka clients can read records from it, so
 the partition's later tombstones do not expire: a deleted key could reappear.
+
+A spared job is retained even if it is trimmed or superseded. While readers see it, the tombstone of its key
+is not the key's only record. So the result reports the job as young, which postpones tombstones' expiry.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence, Set
 from contextlib import suppress
 from dataclasses import replace
 
-from quorumlog.proto.batch import ENCODING_KAFKA, BatchError, decode_checked_batch
+from quorumlog.proto.batch import ENCODING_KAFKA, BatchColumns, BatchError, decode_checked_batch
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.storage.archive.filtering import decode_unless_malformed, filter_batch, without
 from quorumlog.storage.archive.merging import Merger, must_split, oldest, split
@@ -105,6 +108,7 @@ class TopicRewriter:
         self._deletes_gone = [0] * len(request.extents)
         self._young_bytes = 0
         self._first_young: BatchRow | None = None
+        self._outliving: list[int] = []  # the Raft indexes of batches with a job whose key is deleted
 
     def steps(self) -> Iterator[int]:
         """Rewrite the records, yielding the number of bytes read at each step.
@@ -125,7 +129,7 @@ class TopicRewriter:
             tuple(self._deletes_gone),
             young_bytes=self._young_bytes,
             young_since_ms=young.append_time_ms if young else 0,
-            young_from=young.raft_index if young else 0,
+            young_from=min([*self._outliving, *([young.raft_index] if young else [])], default=0),
             ends=tuple(end for _, end in self._request.extents),
             partition_records=tuple(self._records),
             partition_tombstones=tuple(
@@ -164,7 +168,9 @@ class TopicRewriter:
             _, end = self._request.extents[partition]
             keeps_last = row.encoding == ENCODING_KAFKA and row.next_offset == end
             exempt = row.count if partition == malformed_in else int(keeps_last)
-            newest.add(partition, columns, tombstones_go=tombstones_go, exempt=exempt)
+            start = self._request.readable_start(partition)
+            pinned = _positions(row, columns, {x for x in self._request.pinned(partition, row) if x >= start})
+            newest.add(partition, columns, tombstones_go=tombstones_go, exempt=exempt, pinned=pinned)
         newest.finish()
 
     def _write(self) -> Iterator[int]:
@@ -177,7 +183,7 @@ class TopicRewriter:
                 current = partition
             size, kept = len(body), list(range(row.count))
             if self._request.compacts(row):
-                kept = self._newest.kept(number, row.count)
+                kept = self._with_pinned(partition, row, body, number)
                 if number <= last_gone.get(partition, -1) < number + row.count:
                     self._note_gone(partition, row, body, last_gone[partition] - number)
                 number += row.count
@@ -187,17 +193,28 @@ class TopicRewriter:
                 self._first_young = min(self._first_young or young, young)  # rows compare by their raft index
             if partition in self._redacted:
                 kept = without(row, body, self._redacted[partition], kept)
-            first = self._request.extents[partition][0]
-            if kept and row.base_offset < first:
+            trimmed = self._request.trimmed(partition, row)
+            if len(trimmed) == row.span:
+                kept = []
+            elif kept and trimmed:
                 with suppress(MissingExtra):  # trimmed records must not block a move
                     if decode_unless_malformed(row, body) is not None:
-                        kept = without(row, body, range(row.base_offset, first), kept)
+                        kept = without(row, body, trimmed, kept)
             row, body = filter_batch(row, body, kept)
             if row.count:
                 self._records[partition] += row.count
                 self._store(partition, merger.add(row, body) if self._request.merges else [(row, body)])
             yield size
         self._store(current, merger.flush())
+
+    def _with_pinned(self, partition: int, row: BatchRow, body: bytes, number: int) -> list[int]:
+        """Return the positions that survive compaction in a batch whose first record has this number."""
+        kept, outliving = self._newest.kept(number, row.count), self._newest.outliving
+        if len(kept) == row.count or not (pinned := self._request.pinned(partition, row)):
+            return kept
+        if outliving and not outliving.isdisjoint(range(number, number + row.count)):
+            self._outliving.append(oldest(row, body).raft_index)
+        return sorted({*kept, *_positions(row, decode_checked_batch(row.header(), body), pinned)})
 
     def _store(self, partition: int, batches: Sequence[Batch]) -> None:
         for row, body in batches:
@@ -206,3 +223,9 @@ class TopicRewriter:
     def _note_gone(self, partition: int, row: BatchRow, body: bytes, position: int) -> None:
         deltas = decode_checked_batch(row.header(), body).offset_deltas
         self._deletes_gone[partition] = row.base_offset + deltas[position] + 1
+
+
+def _positions(row: BatchRow, columns: BatchColumns, offsets: Set[int]) -> list[int]:
+    """Return the positions in a batch of the records at these offsets."""
+    deltas = columns.offset_deltas if offsets else ()
+    return [position for position, delta in enumerate(deltas) if row.base_offset + delta in offsets]

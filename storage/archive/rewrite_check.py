@@ -39,6 +39,7 @@ class _Newest(NamedTuple):
     offset: int
     is_there: bool  # in the rewritten files
     may_go: bool
+    may_stay: bool  # even if it is superseded
 
 
 class _Products:
@@ -114,7 +115,7 @@ class RewriteCheck:
                 not products.is_next(whole) or must_split(self._request, whole, data, first)
             )
             for row, body in split(whole, data, first) if is_split else [(whole, data)]:
-                self._check(row, body, products.take(row), set(within(row, redacted)), first)
+                self._check(partition, row, body, products.take(row), set(within(row, redacted)))
             yield len(data)
         if (left := products.peek()) is not None:
             raise RewriteMismatch(
@@ -122,8 +123,13 @@ class RewriteCheck:
                 "original files"
             )
 
-    def _check(self, row: BatchRow, body: bytes, found: Batch | None, redacted: Set[int], first: int) -> None:
+    def _check(
+        self, partition: int, row: BatchRow, body: bytes, found: Batch | None, redacted: Set[int]
+    ) -> None:
         """Verify that `found`, a batch after a rewrite, retains the right records of the original batch."""
+        trimmed = self._request.trimmed(partition, row)
+        if found is None and len(trimmed) == row.span:
+            return
         is_same = found is not None and _content(found[0]) == _content(row)
         is_compacted = self._request.compacts(row) and not row.is_private
         if not is_compacted and ((is_same and not redacted) or (found is None and len(redacted) == row.span)):
@@ -136,9 +142,13 @@ class RewriteCheck:
         there = range(row.count) if is_same else _positions(row, columns, found)
         if any(row.base_offset + columns.offset_deltas[position] in redacted for position in there):
             raise RewriteMismatch(f"the rewrite kept a redacted record in the batch at {row.base_offset}")
-        unwanted = {*redacted, *range(row.base_offset, first)}
+        unwanted = {*redacted, *trimmed}
         if is_compacted:
-            self._follow(row, columns, there, unwanted)
+            pinned = self._request.pinned(partition, row) - unwanted
+            for position, delta in enumerate(columns.offset_deltas if pinned else ()):
+                if row.base_offset + delta in pinned and position not in there:
+                    raise RewriteMismatch(f"compaction lost the job at offset {row.base_offset + delta}")
+            self._follow(row, columns, there, unwanted, pinned)
             if len(self._newest) > 2 * KEYS:  # the count of the result says nothing about deleted keys
                 self._follow_fewer()
         elif any(
@@ -148,7 +158,12 @@ class RewriteCheck:
             raise RewriteMismatch(f"the rewrite lost records of the batch at offset {row.base_offset}")
 
     def _follow(
-        self, row: BatchRow, columns: BatchColumns, there: Collection[int], unwanted: Set[int]
+        self,
+        row: BatchRow,
+        columns: BatchColumns,
+        there: Collection[int],
+        unwanted: Set[int],
+        pinned: Set[int],
     ) -> None:
         """Raise RewriteMismatch if compaction kept a superseded record. Only a sample of keys is checked."""
         tombstones_go = row.raft_index < self._request.tombstones_before
@@ -165,13 +180,13 @@ class RewriteCheck:
                     raise RewriteMismatch(f"compaction lost the keyless record at offset {offset}")
                 continue
             before = self._newest.get(key)
-            if before is not None and before.is_there:
+            if before is not None and before.is_there and not before.may_stay:
                 raise RewriteMismatch(
                     f"the record at offset {before.offset} was retained, although offset {offset} has a "
                     "newer record with its key"
                 )
             may_go = offset in unwanted or (tombstones_go and columns.values[position] is None)
-            self._newest[key] = _Newest(offset, is_there, may_go)
+            self._newest[key] = _Newest(offset, is_there, may_go, offset in pinned)
 
     def _follow_fewer(self) -> None:
         """Halve the sample of keys whose compaction is being verified, to bound memory use."""

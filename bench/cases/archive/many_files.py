@@ -24,6 +24,7 @@ from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.cleaner.facts import TopicFacts
 from quorumlog.node.cleaner.plan import Layout, Piece, Rewrite
 from quorumlog.node.cleaner.rewriter import Rewriter
+from quorumlog.node.service.group.queue.deletions import Deletions
 from quorumlog.storage.archive.request import Outcome, RewriteRequest
 from quorumlog.storage.archive.rewrite import rewrite_all
 from quorumlog.storage.archive.source import OpenFiles
@@ -122,7 +123,7 @@ async def _with_files(run: Run, count: int) -> AsyncIterator[tuple[Ours, str]]:
                 next_base = await _sealed(raft_group.log)
                 layout = Layout([Piece((), [0], takes_log=True)], next_base, redacted_through=0)
                 move = Rewrite(TopicFacts(found.topic_id, topic, [0], [count]), layout)
-                await Rewriter(raft_group, 1, CleanerStats()).rewrite([move])
+                await Rewriter(raft_group, 1, CleanerStats(), Deletions(raft_group)).rewrite([move])
         yield ours, topic
 
 

@@ -8,7 +8,9 @@ from functools import partial
 from operator import attrgetter
 from typing import Final
 
+from quorumlog.node.machine.group.groups import Groups
 from quorumlog.node.machine.part import Context, Part, Parts, Saved
+from quorumlog.node.machine.spared_records import SparedRecords
 from quorumlog.node.machine.topics import Topics
 from quorumlog.proto import entry_pb2
 from quorumlog.storage.format.offset_index import PartitionKey
@@ -18,9 +20,10 @@ MAX_RANGES: Final = 65_536  # adjacent ones count as one
 
 
 class LostRecords(Part):
-    """Holds each partition's gaps, ascending, until a trim passes them."""
+    """Holds each partition's gaps, ascending, while their offsets are stored."""
 
     def __init__(self, parts: Parts) -> None:
+        self._parts = parts
         self._topics = parts[Topics]
         self.gaps: Mapping[PartitionKey, tuple[range, ...]] = {}  # replaced as a whole
 
@@ -51,7 +54,8 @@ class LostRecords(Part):
         kept = dict(self.gaps)
         for key, gaps in self.gaps.items():
             if key[0] in topic_ids and (topic := self._topics.with_id(key[0])) is not None:
-                kept[key] = tuple(each for each in gaps if each.stop > topic.partitions[key[1]].start_offset)
+                start = SparedRecords(self._parts[Groups], topic).stored_start(key[1])
+                kept[key] = tuple(each for each in gaps if each.stop > start)
         self.gaps = {key: gaps for key, gaps in kept.items() if gaps}
 
     def save(self) -> Saved:
