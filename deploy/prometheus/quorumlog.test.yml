@@ -279,6 +279,14 @@ tests:
       - {eval_time: 4m, expr: *firing}
       - {eval_time: 6m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogJobsGivenUp", cluster="orders", group="mail"}', value: 1}]}
       - {eval_time: 21m, expr: *firing}
+  - name: QuorumlogJobsDeleted
+    interval: 1m
+    input_series:
+      - {series: 'quorumlog_cleaner_deleted_jobs_total{cluster="orders", instance="n1"}', values: '0x4 2x30'}
+    promql_expr_test:
+      - {eval_time: 4m, expr: *firing}
+      - {eval_time: 6m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogJobsDeleted", cluster="orders"}', value: 1}]}
+      - {eval_time: 25m, expr: *firing}
   - name: QuorumlogQueueStopped
     interval: 1m
     input_series:

@@ -11,6 +11,7 @@ class CleanerStats:
 
     passes: int = 0  # each covers all topics
     failures: int = 0  # failed passes, and failed topics within a pass
+    deleted_jobs: int = 0  # waiting ones, by the log's size limit
     read_bytes: int = 0
     written_bytes: int = 0
     last_pass_ms: int = 0  # Unix time of the last successful pass; 0 if there was none

@@ -280,6 +280,12 @@ BY_SUBJECT: Final[Mapping[str, tuple[Definition, ...]]] = {
             (),
             "Passes of the cleaner that failed or skipped a topic. The node's log has the reason.",
         ),
+        Definition(
+            "cleaner_deleted_jobs_total",
+            "counter",
+            (),
+            "Waiting jobs that `log.retention_bytes` has deleted.",
+        ),
         Definition("cleaner_read_bytes_total", "counter", (), "Bytes read to compact and archive topics."),
         Definition(
             "cleaner_written_bytes_total", "counter", (), "Bytes written to compact and archive topics."

@@ -116,6 +116,7 @@ class WorkMetrics:
         stats = self._cleaner
         yield counter("cleaner_passes_total", [({}, stats.passes)])
         yield counter("cleaner_failures_total", [({}, stats.failures)])
+        yield counter("cleaner_deleted_jobs_total", [({}, stats.deleted_jobs)])
         yield counter("cleaner_read_bytes_total", [({}, stats.read_bytes)])
         yield counter("cleaner_written_bytes_total", [({}, stats.written_bytes)])
         yield gauge("cleaner_waiting_bytes", [({}, stats.waiting_bytes)])

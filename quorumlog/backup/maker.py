@@ -344,6 +344,7 @@ class BackupMaker:
         """
         ends = tuple(partition.next_offset for partition in topic.partitions)
         starts = clean = self._starts(topic)
+        # A file with spared jobs counts as trimmed, because some of them may have ended.
         trimmed = [partition.start_offset for partition in topic.partitions]
         files: list[BackupFile] = []
         reached: Sequence[int] = ()
@@ -352,7 +353,7 @@ class BackupMaker:
                 clean, trimmed = known.starts, []
             for file, file_ends in known.files_with_ends():
                 is_needed = _overlap((file.starts, file_ends), (starts, ends))
-                has_trimmed = _overlap((file.starts, file_ends), ((), trimmed))  # spared jobs may have ended
+                has_trimmed = _overlap((file.starts, file_ends), (known.starts, trimmed))
                 grows = file is known.files[-1] and file.size < SMALL_BYTES and file_ends != ends
                 grows = grows and not (self._copied and topic.topic_id in self._spared)
                 if is_needed and not has_trimmed and not grows and await self._is_reusable(file):

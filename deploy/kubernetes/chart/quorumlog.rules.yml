@@ -306,6 +306,14 @@ groups:
       summary: Queue {{ $labels.group }} has dead-lettered or expired jobs
       description: '{{ $value | humanize }} jobs used all their attempts or expired in the last 15 minutes.'
       runbook: docs/reference/runbooks.md#quorumlogjobsgivenup
+  - alert: QuorumlogJobsDeleted
+    expr: sum by (cluster) (increase(quorumlog_cleaner_deleted_jobs_total{cluster="NAMESPACE/RELEASE"}[15m])) > 0
+    labels:
+      severity: warning
+    annotations:
+      summary: The log's size limit has deleted waiting jobs
+      description: '{{ $labels.cluster }} has deleted delayed or retried jobs to stay within log.retention_bytes.'
+      runbook: docs/reference/runbooks.md#quorumlogjobsdeleted
   - alert: QuorumlogQueueStopped
     expr: max by (cluster, group) (quorumlog_queue_stopped{cluster="NAMESPACE/RELEASE"}) > 0
     for: 2m

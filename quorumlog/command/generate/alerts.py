@@ -353,6 +353,14 @@ sum by (cluster, group) (
         "{{ $value | humanize }} jobs used all their attempts or expired in the last 15 minutes.",
     ),
     Alert(
+        "QuorumlogJobsDeleted",
+        "warning",
+        "sum by (cluster) (increase(quorumlog_cleaner_deleted_jobs_total[15m])) > 0",
+        "",
+        "The log's size limit has deleted waiting jobs",
+        "{{ $labels.cluster }} has deleted delayed or retried jobs to stay within log.retention_bytes.",
+    ),
+    Alert(
         "QuorumlogQueueStopped",
         "warning",
         "max by (cluster, group) (quorumlog_queue_stopped) > 0",
