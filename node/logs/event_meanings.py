@@ -57,6 +57,9 @@ MEANINGS: Final[Mapping[str, str]] = {
     "cleaner.advancing_the_log_start_index_to": "The leader has decided to delete the oldest segments.",
     "cleaner.cleaner": "A pass of retention or compaction failed, or skipped a topic.",
     "cleaner.cleaner_rewrite_failed": "Compacting or archiving a topic failed unexpectedly.",
+    "cleaner.log_retention_bytes_has_deleted_waiting_job_s": (
+        "The size limit of the log has deleted jobs that were waiting for their due time or a retry."
+    ),
     "cleaner.rewriting_topic_to_erase_the_records_of_aborted": (
         "A topic is rewritten without its aborted Kafka transactions."
     ),

@@ -227,7 +227,7 @@ async def test_the_size_limit_of_the_log_reports_the_waiting_jobs_that_exceed_it
         assert 0 < first < 18
         assert others == list(range(first + 1, 24))
         assert [gap[1:] for gap in site.gaps] == [(0, first)]
-        assert cluster.node(cluster.node_ids[0]).running.services.cleaner.stats.deleted_jobs == first
+        assert cluster.node(cluster.node_ids[0]).process.services.cleaner.stats.deleted_jobs == first
 
 
 async def test_a_backup_has_the_spared_jobs_and_no_other_trimmed_record(cluster, tmp_path):
