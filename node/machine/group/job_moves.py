@@ -185,6 +185,8 @@ class JobMoves(Part):
 
     def _report(self, group: Group, change: JobChange, context: Context) -> None:
         if change.deleted:
+            if self._level.has(Feature.WAITING_JOBS):
+                group.topics[change.topic_id].note_gap(change.partition, min(change.deleted))
             place = {"topic_id": change.topic_id, "partition": change.partition, "partitions": 1}
             group.add_event(context, "skipped", **place, reason=f"{len(change.deleted)} records are gone")
             self._groups.change(group, moves=False)
@@ -227,7 +229,7 @@ def _move_listed(
     settled, closed = ownership.settled.get(number) or Settled(), [*moved.parked, *moved.cancelled]
     expired = [each for each in moved.expired if each < start and each in settled.reopened]
     if passed := [*closed, *moved.foreign, *expired]:
-        ownership.set_offset(number, settled.pass_over(ownership.offset(number) or 0, passed), time_ms)
+        ownership.pass_jobs(number, settled.pass_over(ownership.offset(number) or 0, passed), time_ms)
     reopened = []
     if ownership.timers is not None:
         waiting = ownership.timers.waiting.setdefault(number, Waiting())

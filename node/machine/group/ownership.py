@@ -123,6 +123,10 @@ class Ownership:
         if partition < len(self.gap_starts):
             self.gap_starts[partition] = 0
 
+    def pass_jobs(self, partition: int, offset: int, time_ms: int) -> None:
+        """Move a queue's offset past waiting or cancelled jobs. A gap remains: no worker was involved."""
+        self.offsets[partition], self.commit_ms[partition] = offset + 1, time_ms
+
     def gap_start(self, partition: int) -> int | None:
         """Return where the group would resume if records had not been deleted, or None if none were."""
         stored = self.gap_starts[partition] if partition < len(self.gap_starts) else 0
@@ -131,7 +135,7 @@ class Ownership:
     def note_gap(self, partition: int, first: int) -> None:
         """Remember that the records from `first` on are skipped, until the next commit or reset."""
         self.gap_starts.extend([0] * (partition + 1 - len(self.gap_starts)))
-        self.gap_starts[partition] = self.gap_starts[partition] or first + 1
+        self.gap_starts[partition] = min(self.gap_starts[partition] or first + 1, first + 1)
 
     def assignment_epoch(self, partition: int) -> int:
         """Return the member epoch in which a Kafka consumer was last sent the partition; 0 if unknown."""

@@ -70,7 +70,7 @@ def skip_deleted(
         if stops:
             _stop(ownership, behind, numbers, masks.filled(context.stamp))
             group.bump_epoch(context, len(numbers))
-        if is_ordered and notes_gaps:  # an earlier gap that no commit has passed keeps its start
+        if notes_gaps:  # an earlier gap that no commit has passed keeps its start
             assign(ownership.gap_starts, masks.zero(packed(ownership.gap_starts), among=behind), offsets)
         if not is_ordered and skips is not None:
             skips.append(QueueSkip(group.group_id, starts.topic_id, ownership.offsets[:], starts.stored))

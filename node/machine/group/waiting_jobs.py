@@ -62,7 +62,7 @@ def spare_failed(ownership: Ownership, number: int, end: int, time_ms: int) -> N
     }
     if failed:
         runs = [(offset, offset + 1) for offset in sorted(failed)]
-        ownership.set_offset(number, settled.complete(ownership.offset(number) or 0, runs), time_ms)
+        ownership.pass_jobs(number, settled.complete(ownership.offset(number) or 0, runs), time_ms)
         settled.failed |= failed
         settled.reopened |= dict.fromkeys(failed, 0)
 

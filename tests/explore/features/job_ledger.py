@@ -37,6 +37,7 @@ class Job:
     why_ended: str = ""
     is_erased: bool = False
     may_be_deleted: bool = False  # it was ready while a limit applied
+    may_go_unnoticed: bool = False  # and a fault hit while a worker was there to be told
     may_be_replaced: bool = False  # it was ready during a compaction
     has_failed: bool = False  # it has done what its kind says, and succeeds from now on
     met: tuple = ()  # the events that it has met while it was waiting
@@ -94,6 +95,9 @@ class Ledger:
     def present(self, topic=None):
         return [each for each in self.jobs.values() if not each.is_erased and topic in (None, each.topic)]
 
+    def deletable(self):
+        return {each for each in self.jobs.values() if each.may_be_deleted}
+
     def check(self, job, topics, at_s):
         """Check that a worker of these topics may get a job at this time. Return what is expected of it."""
         expected = self.jobs[job.topic, job.value]
@@ -118,4 +122,4 @@ class Ledger:
             if any(each.place[0] == job.place[0] and each.place > job.place for each in others):
                 return True
         told = (offsets for *place, offsets in self.gaps if place == [job.topic, job.place[0]])
-        return job.may_be_deleted and any(job.place[1] in each for each in told)
+        return job.may_be_deleted and (job.may_go_unnoticed or any(job.place[1] in each for each in told))

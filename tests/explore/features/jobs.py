@@ -39,7 +39,7 @@ class Run:
         self._kinds, self._events = kinds, events
         self._ledger, self._numbers = Ledger(scene), count()
         self._topics = list(SETTINGS)  # and their copies
-        self._workers = []  # each a queue and its task
+        self._workers = []  # each a queue, its task and its topics
         self._redriven = 0  # the dead letters before this offset
         self._punctual_from_s = None  # at the end, when no backlog makes a job late any more
         self._lock = asyncio.Lock()
@@ -81,12 +81,17 @@ class Run:
             if each.is_in_its_state:
                 self._reached[f"{each.kind}, {event}"] += 1
                 each.met += (event,)
+        began_s, deletable = time.monotonic(), self._ledger.deletable()
         if event in LIMITS:
             await self._scene.beside_a_fault(self._limit(event))
         elif event in ("lost session", "failover", "copy", "restored topic", "restored cluster"):
             await getattr(self, "_" + event.replace(" ", "_"))()
         else:
             await self._scene.beside_a_fault(getattr(self, "_" + event.replace(" ", "_"))())
+        if self._scene.healed_s > began_s:  # the message about a gap may be lost with a worker's connection
+            subscribed = {topic for _, _, topics in self._workers for topic in topics}
+            for each in self._ledger.deletable() - deletable:
+                each.may_go_unnoticed |= each.topic in subscribed
         await asyncio.sleep(random.choice([0, 0, 1, 5]))
         self._check_workers()
 
@@ -140,7 +145,7 @@ class Run:
                 *topics, group=QUEUE, dead_letters=DEAD, session_timeout_ms=SESSION_MS, on_gap=self._on_gap
             )
             await queue.__aenter__()
-            self._workers.append((queue, asyncio.create_task(self._work(queue, topics))))
+            self._workers.append((queue, asyncio.create_task(self._work(queue, topics)), topics))
             await asyncio.sleep(0)  # its loop begins
 
     def _on_gap(self, place, first, after):
@@ -148,13 +153,13 @@ class Run:
 
     async def _dismiss(self):
         while self._workers:
-            queue, task = self._workers.pop()
+            queue, task, _ = self._workers.pop()
             await queue.close()
             await task
             await queue.__aexit__(None, None, None)
 
     def _check_workers(self):
-        for _, task in self._workers:
+        for _, task, _ in self._workers:
             assert not task.done() or task.result(), "a worker has stopped"
 
     async def _work(self, queue, topics):
@@ -302,16 +307,18 @@ class Run:
                 each.may_be_deleted |= choice == "drop" or each.waits_until_s < time.monotonic()
 
     async def _limit(self, name):
+        retries_s = {each: each.retry_s for each in self._ledger.present()}  # a worker may reject one later
         until_s = await self._housekeeping.limit("plain", name)
         age_s = AGE_S if name.endswith("age") else 0
         for each in self._ledger.present(None if name.startswith("log") else "plain"):
-            is_old = each.due_s + age_s < until_s and each.retry_s < until_s
+            is_old = each.due_s + age_s < until_s and retries_s[each] < until_s
             each.may_be_deleted |= is_old or name == "log retention by size"  # that protects the disks
 
     async def _compaction(self):
+        waits_s = {each: each.waits_until_s for each in self._ledger.present("compacted")}
         until_s = await self._housekeeping.compact("compacted")
-        for each in self._ledger.present("compacted"):
-            each.may_be_replaced |= each.waits_until_s < until_s
+        for each, waits_until_s in waits_s.items():
+            each.may_be_replaced |= waits_until_s < until_s
 
     async def _redaction(self):
         async with self._lock:

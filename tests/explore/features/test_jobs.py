@@ -23,8 +23,6 @@ def search(kinds, *events):
         jobs.play(random.Random(seed_for(f"jobs {number}")), Counter(), kinds, events)
 
 
-
-
 def test_it_finds_a_retry_that_ignores_its_delay_after_a_failover(monkeypatch):
     def is_free(partition, offset):
         return offset not in partition.in_flight and partition._is_open(offset)

@@ -8,6 +8,7 @@ from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.history import Event, events_of, lost_count
 from quorumlog.node.machine.group.job_moves import JobChange
 from quorumlog.node.machine.group.skipping import QueueSkip
+from quorumlog.node.machine.topics import Topics
 from quorumlog.node.service.group.assignors import PartitionKey
 from quorumlog.proto.stamp import raft_index_of
 
@@ -15,9 +16,9 @@ from quorumlog.proto.stamp import raft_index_of
 class DeletedJobs:
     """Collects what the queues have lost, for one leadership.
 
-    The state machine keeps no record of a queue's gaps, but passes each trim to the leader. For the time
-    before this leadership, the queue's events stand in. They cover only its last MAX_EVENTS partitions, and
-    have a number of jobs instead of a range.
+    The state machine passes each trim to the leader. For later leaders, it remembers where a gap begins.
+    Below feature level 9, the queue's events stand in for that. They cover only its last MAX_EVENTS
+    partitions, and have a number of jobs instead of a range.
     """
 
     def __init__(self, applied_index: int) -> None:
@@ -42,7 +43,7 @@ class DeletedJobs:
             offsets = [*change.deleted, *known[:1], *known[-1:]]
             own[change.partition] = range(min(offsets), max(offsets) + 1)
 
-    def recall(self, group: Group) -> None:
+    def recall(self, group: Group, topics: Topics) -> None:
         """Note a queue's trims from before this leadership, unless it has completed a job since."""
         for event in map(Event._make, events_of(group.history)):
             ownership, number = group.topics.get(event.topic_id), event.partition
@@ -53,6 +54,12 @@ class DeletedJobs:
                 own = self._earlier.setdefault(group.group_id, {}).setdefault(event.topic_id, {})
                 after = ownership.offset(number) or 0
                 own[number] = range(max(0, after - count - len(own.get(number, ()))), after)
+        for topic_id, ownership in group.topics.items():
+            if any(ownership.gap_starts) and (topic := topics.with_id(topic_id)) is not None:
+                own = self._earlier.setdefault(group.group_id, {}).setdefault(topic_id, {})
+                for number, partition in enumerate(topic.partitions):
+                    if (first := ownership.gap_start(number)) is not None and first < partition.start_offset:
+                        own[number] = range(first, partition.start_offset)
 
     def topic_ids(self, group_id: int) -> list[int]:
         """Return the topics in which a queue has lost jobs."""
@@ -64,8 +71,8 @@ class DeletedJobs:
         if (skip := self._skips.get(group_id, {}).pop(topic_id, None)) is not None:
             for number, (stored, start) in enumerate(zip(skip.offsets, skip.starts, strict=False)):
                 if 0 < stored < start:
-                    first = min(ranges[number].start, stored - 1) if number in ranges else stored - 1
-                    ranges[number] = range(first, start - 1)
+                    known = ranges.get(number) or range(stored - 1, start - 1)
+                    ranges[number] = range(min(known.start, stored - 1), max(known.stop, start - 1))
         return (((topic_id, number), each) for number, each in ranges.items() if each)
 
     def forget(self, group_id: int) -> None:

@@ -274,7 +274,7 @@ class QueueManager:
         elif group.kind == entry_pb2.GROUP_QUEUE:
             dispatcher = Dispatcher(group, self._machine.topics, self._subscribers, now_s)
             self._dispatchers[group_id] = dispatcher
-            self._deleted.recall(group)
+            self._deleted.recall(group, self._machine.topics)
             self.hidden_jobs.forget(group_id)  # what it knows may be from an earlier leadership
             for member in self._members.values():
                 if member.group_id == group_id:
