@@ -76,6 +76,18 @@ def test_a_forward_move_counts_them_and_needs_a_choice(client, move, choice):
     assert (client.describe_group(QUEUE).lag, client.describe_group(QUEUE).queue.delayed) == (0, 0)
 
 
+def test_a_later_leader_tells_of_every_deleted_job_around_a_spared_one(cluster, client):
+    work(client)
+    sender = client.queue(TOPIC, group=QUEUE)
+    for delay in ("0s", "1h", "0s", "1h", "1h"):
+        sender.send(b"", delay=delay)
+    client.trim_topic(TOPIC, 3, waiting_jobs="keep")
+    client.transfer_leadership()
+    gaps = []
+    work(client, on_gap=lambda *gap: gaps.append(gap))
+    assert gaps == [((TOPIC, 0), 0, 3)]
+
+
 def test_a_replay_runs_a_cancelled_job_once_and_on_time(client):
     sent_s = time.monotonic()
     client.queue(TOPIC, group=QUEUE).send(b"delayed", delay="8s")

@@ -37,7 +37,7 @@ class Job:
     why_ended: str = ""
     is_erased: bool = False
     may_be_deleted: bool = False  # it was ready while a limit applied
-    may_go_unnoticed: bool = False  # and a fault hit while a worker was there to be told
+    may_go_unnoticed: bool | None = None  # None until a worker is there to be told of that
     may_be_replaced: bool = False  # it was ready during a compaction
     has_failed: bool = False  # it has done what its kind says, and succeeds from now on
     met: tuple = ()  # the events that it has met while it was waiting
@@ -61,6 +61,9 @@ class Job:
     def revive(self, runs, *, must_run=True):
         if not self.is_erased:
             self.runs, self.must_run, self.retry_s = runs, must_run, 0
+
+    def allow_deletion(self):
+        self.may_be_deleted, self.may_go_unnoticed = True, self.may_go_unnoticed or None
 
     def erase(self, why):
         self.end(why)
@@ -95,8 +98,11 @@ class Ledger:
     def present(self, topic=None):
         return [each for each in self.jobs.values() if not each.is_erased and topic in (None, each.topic)]
 
-    def deletable(self):
-        return {each for each in self.jobs.values() if each.may_be_deleted}
+    def expect_notices(self, topics, *, may_be_lost):
+        """Workers of these topics are told of deleted jobs now. A fault may lose that message."""
+        for each in self.jobs.values():
+            if each.may_be_deleted and each.topic in topics and each.may_go_unnoticed is None:
+                each.may_go_unnoticed = may_be_lost
 
     def check(self, job, topics, at_s):
         """Check that a worker of these topics may get a job at this time. Return what is expected of it."""

@@ -81,17 +81,15 @@ class Run:
             if each.is_in_its_state:
                 self._reached[f"{each.kind}, {event}"] += 1
                 each.met += (event,)
-        began_s, deletable = time.monotonic(), self._ledger.deletable()
+        began_s = time.monotonic()
         if event in LIMITS:
             await self._scene.beside_a_fault(self._limit(event))
         elif event in ("lost session", "failover", "copy", "restored topic", "restored cluster"):
             await getattr(self, "_" + event.replace(" ", "_"))()
         else:
             await self._scene.beside_a_fault(getattr(self, "_" + event.replace(" ", "_"))())
-        if self._scene.healed_s > began_s:  # the message about a gap may be lost with a worker's connection
-            subscribed = {topic for _, _, topics in self._workers for topic in topics}
-            for each in self._ledger.deletable() - deletable:
-                each.may_go_unnoticed |= each.topic in subscribed
+        subscribed = {topic for _, _, topics in self._workers for topic in topics}
+        self._ledger.expect_notices(subscribed, may_be_lost=self._scene.healed_s > began_s)
         await asyncio.sleep(random.choice([0, 0, 1, 5]))
         self._check_workers()
 
@@ -292,7 +290,8 @@ class Run:
             for (topic, number), committed in sorted((await self._group()).offsets.items()):
                 await repeated(self._client.trim_topic, topic, committed, partition=number)
                 for each in self._jobs_in(topic, number, range(committed)):
-                    each.may_be_deleted |= each.waits_until_s < time.monotonic()
+                    if each.waits_until_s < time.monotonic():
+                        each.allow_deletion()
 
     async def _trim_forward(self):
         async with self._lock:
@@ -304,7 +303,8 @@ class Run:
             for each in self._jobs_in(topic, chosen.partition, range(before)):
                 if choice == "drop" and before > chosen.start_offset:
                     each.erase("trimmed")
-                each.may_be_deleted |= choice == "drop" or each.waits_until_s < time.monotonic()
+                if choice == "drop" or each.waits_until_s < time.monotonic():
+                    each.allow_deletion()
 
     async def _limit(self, name):
         retries_s = {each: each.retry_s for each in self._ledger.present()}  # a worker may reject one later
@@ -312,7 +312,8 @@ class Run:
         age_s = AGE_S if name.endswith("age") else 0
         for each in self._ledger.present(None if name.startswith("log") else "plain"):
             is_old = each.due_s + age_s < until_s and retries_s[each] < until_s
-            each.may_be_deleted |= is_old or name == "log retention by size"  # that protects the disks
+            if is_old or name == "log retention by size":  # that protects the disks
+                each.allow_deletion()
 
     async def _compaction(self):
         waits_s = {each: each.waits_until_s for each in self._ledger.present("compacted")}
