@@ -200,7 +200,9 @@ async def test_timers_are_not_merged(node: LocalNode, client: AsyncClient) -> No
         assert await queue.next_job() is None
         for count in range(1, 21):
             await queue.send(b"job", delay="1h")
-            await until(lambda count=count: group("workers").topics[topic.topic_id].waiting(0).count == count)
+            await until(
+                lambda count=count: group("workers").topics[topic.topic_id].waiting(0).delayed == count
+            )
     hidden = delays.timer_topic_of(group("workers").group_id, topic.topic_id)
     await archive(client, hidden)
     response = await node.fetch(hidden, 0, partition=delays.lane_of(3_600_000), encodings=[ENCODING_MERGED])
