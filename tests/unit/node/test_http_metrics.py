@@ -109,6 +109,7 @@ async def test_gauges_are_of_now(web: LocalNode) -> None:
 async def test_unknown_values_have_no_series(web: LocalNode) -> None:
     await web.create("mails")
     async with AsyncClient(web.address) as client:
+        await client.append("mails", b"earlier")  # the first worker decides whether it is a job
         await client.queue("mails", group="mailer").send(b"later", delay="1h")
     web.engine.peers["n2"] = PeerState("n2", "h:1", False, None, "probe", 0)
     now = await scrape(web)
