@@ -662,18 +662,20 @@ class DeleteTopicRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., topic_id: _Optional[int] = ...) -> None: ...
 
 class DescribeTopicRequest(_message.Message):
-    __slots__ = ("name", "refused_index", "consistency", "after", "require_current")
+    __slots__ = ("name", "refused_index", "consistency", "after", "require_current", "waiting_before")
     NAME_FIELD_NUMBER: _ClassVar[int]
     REFUSED_INDEX_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
+    WAITING_BEFORE_FIELD_NUMBER: _ClassVar[int]
     name: str
     refused_index: int
     consistency: Consistency
     after: _containers.RepeatedScalarFieldContainer[bytes]
     require_current: bool
-    def __init__(self, name: _Optional[str] = ..., refused_index: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
+    waiting_before: _containers.RepeatedCompositeFieldContainer[PartitionOffset]
+    def __init__(self, name: _Optional[str] = ..., refused_index: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ..., waiting_before: _Optional[_Iterable[_Union[PartitionOffset, _Mapping]]] = ...) -> None: ...
 
 class ListTopicsRequest(_message.Message):
     __slots__ = ("refused_index", "consistency", "after", "require_current")
@@ -688,16 +690,18 @@ class ListTopicsRequest(_message.Message):
     def __init__(self, refused_index: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
 
 class TopicResponse(_message.Message):
-    __slots__ = ("topic", "token", "warnings", "redacted_count")
+    __slots__ = ("topic", "token", "warnings", "redacted_count", "waiting_jobs")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
     REDACTED_COUNT_FIELD_NUMBER: _ClassVar[int]
+    WAITING_JOBS_FIELD_NUMBER: _ClassVar[int]
     topic: TopicDescription
     token: bytes
     warnings: _containers.RepeatedScalarFieldContainer[str]
     redacted_count: int
-    def __init__(self, topic: _Optional[_Union[TopicDescription, _Mapping]] = ..., token: _Optional[bytes] = ..., warnings: _Optional[_Iterable[str]] = ..., redacted_count: _Optional[int] = ...) -> None: ...
+    waiting_jobs: int
+    def __init__(self, topic: _Optional[_Union[TopicDescription, _Mapping]] = ..., token: _Optional[bytes] = ..., warnings: _Optional[_Iterable[str]] = ..., redacted_count: _Optional[int] = ..., waiting_jobs: _Optional[int] = ...) -> None: ...
 
 class ListTopicsResponse(_message.Message):
     __slots__ = ("topics", "token")

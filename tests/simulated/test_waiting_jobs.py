@@ -76,6 +76,15 @@ def test_a_forward_move_counts_them_and_needs_a_choice(client, move, choice):
     assert (client.describe_group(QUEUE).lag, client.describe_group(QUEUE).queue.delayed) == (0, 0)
 
 
+def test_the_preview_of_a_trim_counts_those_that_it_would_drop(client):
+    wait_for_a_delay_and_a_retry(client)
+    for _ in range(2):  # the second time, they are before the start
+        assert [client.trim_topic(TOPIC, end, dry_run=True).waiting_jobs for end in range(4)] == [0, 1, 2, 2]
+        client.trim_topic(TOPIC, 3, waiting_jobs="keep")
+    client.trim_topic(TOPIC, 1, waiting_jobs="drop")
+    assert work(client, 9) == [b"retried"]
+
+
 def test_a_later_leader_tells_of_every_deleted_job_around_a_spared_one(cluster, client):
     work(client)
     sender = client.queue(TOPIC, group=QUEUE)

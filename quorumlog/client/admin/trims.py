@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from quorumlog.client.admin.describe import Topic, topic_description
 from quorumlog.client.admin.slips import check_offset
@@ -23,6 +23,7 @@ class TrimPlan:
     topic: Topic  #: The topic as it was when the plan was made.
     offsets: Mapping[int, range]  #: The offsets to delete, by partition.
     is_to_the_end: bool = False  #: Whether it was made for "latest".
+    waiting_jobs: int = 0  #: The delayed jobs and retries that `waiting_jobs="drop"` would end.
 
     @property
     def records(self) -> int:
@@ -49,9 +50,21 @@ async def plan_trim(connection: Connection, name: str, where: StartAt, partition
     pairs = zip(chosen, stops, strict=True)
     return TrimPlan(
         topic,
-        {each.partition: range(each.start_offset, max(each.start_offset, stop)) for each, stop in pairs},
+        {each.partition: range(min(each.start_offset, stop), stop) for each, stop in pairs},
         where == LATEST,
     )
+
+
+async def with_waiting_jobs(connection: Connection, plan: TrimPlan) -> TrimPlan:
+    """Count the waiting jobs before a plan's offsets, including those that an earlier trim has spared."""
+    request = service_pb2.DescribeTopicRequest(
+        name=plan.topic.name,
+        consistency=service_pb2.CONSISTENCY_LINEARIZABLE,
+        after=[connection.session],
+        waiting_before=_starts(plan),
+    )
+    answer: service_pb2.TopicResponse = await connection.call(request)
+    return replace(plan, waiting_jobs=answer.waiting_jobs)
 
 
 async def check_plan(connection: Connection, plan: TrimPlan, name: str, partition: int | None) -> None:
@@ -67,10 +80,13 @@ async def check_plan(connection: Connection, plan: TrimPlan, name: str, partitio
 
 def trim_request(plan: TrimPlan, choice: service_pb2.WaitingChoice) -> service_pb2.TrimTopicRequest:
     """Return the request that applies a plan."""
-    starts = [
+    return service_pb2.TrimTopicRequest(
+        name=plan.topic.name, starts=_starts(plan), topic_id=plan.topic.topic_id, waiting_jobs=choice
+    )
+
+
+def _starts(plan: TrimPlan) -> list[service_pb2.PartitionOffset]:
+    return [
         service_pb2.PartitionOffset(partition=number, offset=offsets.stop)
         for number, offsets in plan.offsets.items()
     ]
-    return service_pb2.TrimTopicRequest(
-        name=plan.topic.name, starts=starts, topic_id=plan.topic.topic_id, waiting_jobs=choice
-    )

@@ -230,6 +230,9 @@ def trim(options: Options) -> int:
     )
     announce = print_info if options.yes else print_stderr
     announce(f"{plan.topic.name}: deleting {plan.records:,} of {pluralize(total, 'record')}, {kept}")
+    if plan.waiting_jobs:
+        fate = {"drop": "will never run", "keep": "will still run", None: "found; see --waiting-jobs"}
+        announce(f"{pluralize(plan.waiting_jobs, 'waiting job')} {fate[options.waiting_jobs]}")
     code = declined(options, f"trimming {options.topic}", "delete them")
     return run(_trim, plan, options) if code is None else code
 

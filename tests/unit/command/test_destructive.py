@@ -39,6 +39,13 @@ async def test_trim_counts_first_and_refuses_a_date_without_its_at_sign(node, cl
     assert (await client.describe_topic("a")).records == 3
 
 
+async def test_trim_counts_the_waiting_jobs_before_it_asks(node, client):
+    async with client.queue("a", group="q") as queue:
+        await (await queue.next_job()).nack("1h")
+    trim = "-s", node.address, "topic", "trim", "a", "--before", "end", "--waiting-jobs", "drop"
+    assert "1 waiting job will never run\n" in (await run(None, *trim)).err
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("typed", ["@2020-10-25T02:30", "@2020-01-31-05:00", "@2999-01-01T00:00Z"])
 async def test_seek_refuses_an_ambiguous_or_future_time(node, client, typed):
