@@ -8,11 +8,13 @@ from functools import partial
 from operator import attrgetter
 from typing import Final
 
+from quorumlog.node.machine.feature_level import FeatureLevel
 from quorumlog.node.machine.group.groups import Groups
 from quorumlog.node.machine.part import Context, Part, Parts, Saved
 from quorumlog.node.machine.spared_records import SparedRecords
 from quorumlog.node.machine.topics import Topics
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.storage.format.offset_index import PartitionKey
 from quorumlog.storage.tiering.coverage import joined
 
@@ -54,7 +56,9 @@ class LostRecords(Part):
         kept = dict(self.gaps)
         for key, gaps in self.gaps.items():
             if key[0] in topic_ids and (topic := self._topics.with_id(key[0])) is not None:
-                start = SparedRecords(self._parts[Groups], topic).stored_start(key[1])
+                start = topic.partitions[key[1]].start_offset
+                if self._parts[FeatureLevel].has(Feature.WAITING_JOBS):
+                    start = SparedRecords(self._parts[Groups], topic).stored_start(key[1])
                 kept[key] = tuple(each for each in gaps if each.stop > start)
         self.gaps = {key: gaps for key, gaps in kept.items() if gaps}
 

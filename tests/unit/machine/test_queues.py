@@ -83,6 +83,14 @@ def test_jobs_in_a_declared_gap_get_an_event_from_level_6(side: Side, reasons: l
     assert [event.reason for event in side.group.events if event.kind == "skipped"] == reasons
 
 
+@pytest.mark.parametrize(("level", "gaps"), [(8, {}), (9, {(1, 0): (range(2, 5),)})])
+def test_a_failed_job_keeps_a_trimmed_gap_declared_from_level_9(side: Side, gaps: object) -> None:
+    side.node.one(archive(0, 1, 7, lost=[pb.LostRange(topic_id=1, first=2, end=5)]))
+    side.settle(failed=((0, 1),))
+    side.node.one(one(move_starts=pb.MoveStarts(topics=[pb.TopicStart(topic_id=1, start_offsets=[6])])))
+    assert side.node.machine.lost_records.gaps == gaps
+
+
 def test_records_are_done_in_any_order(side: Side) -> None:
     assert side.settle(3, (2,)) == RecordsSettled(0)
     assert side.settle(1, (1, 3, 1)) == RecordsSettled(0), "1 and 5, but not 2 to 4"
