@@ -69,6 +69,15 @@ async def test_a_queue_stays_while_its_topic_has_jobs(client, after_a_month):
     assert await after_a_month() == []
 
 
+async def test_a_queue_stays_while_it_has_a_job_that_a_trim_has_spared(client, after_a_month):
+    await client.create_topic("jobs")
+    async with client.queue("jobs", group="queue") as queue:
+        await queue.send(b"fails")
+        await (await queue.next_job()).nack(delay="0s")
+    await client.trim_topic("jobs", "latest", waiting_jobs="keep")
+    assert await after_a_month() == ["queue"]
+
+
 async def test_a_group_stays_while_a_new_one_would_skip_records_or_hide_a_gap(client, after_a_month):
     await client.commit_offsets("gap", {("t", 0): 1})
     await client.commit_offsets("latest", {("t", 0): 4})
