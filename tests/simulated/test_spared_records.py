@@ -204,6 +204,20 @@ async def test_a_redaction_erases_exactly_the_spared_jobs_that_it_names(cluster)
         assert await site.work(DELAY_S) == [b"stays"]
 
 
+@pytest.mark.parametrize(("offset", "left"), [(1, [b"third", b"readable"]), (4, [])])
+async def test_a_redaction_in_a_compacted_topic_erases_the_earlier_spared_jobs_of_its_key(
+    cluster, offset, left
+):
+    async with Site(cluster, cleanup="compact") as site:
+        for value, key in (b"first", b"ada"), (b"second", b"ada"), (b"other", b"bob"), (b"third", b"ada"):
+            await site.send(value, key)
+        await site.work()
+        await site.client.trim_topic("jobs", "latest", waiting_jobs="keep")
+        await site.client.append("jobs", b"readable", b"ada")
+        await site.client.redact("jobs", 0, offset)
+        assert sorted(await site.work(DELAY_S)) == sorted([b"other", *left])
+
+
 async def test_the_size_limit_of_the_log_deletes_other_records_first(cluster):
     async with Site(cluster) as site:
         await site.send(b"late")

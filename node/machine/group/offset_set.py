@@ -63,6 +63,10 @@ class OffsetSet:
             offset += bisect_left(distances, True, key=lambda each: lows[first + each] != low + each)
         return offset
 
+    def start_of_run(self, end: int) -> int:
+        """Return the lowest offset from which all before `end` are members."""
+        return bisect_left(range(end), True, key=lambda first: self.count(first, end) == end - first)
+
     def between(self, first: int, end: int = NO_END) -> OffsetSet:
         """Return a copy of the members from `first` to before `end`."""
         found = OffsetSet()

@@ -25,6 +25,7 @@ def test_it_is_a_sorted_set(number):
         assert own.end_of_run(offset) == next(
             each for each in range(offset, offset + 99) if each not in plain
         )
+        assert own.start_of_run(offset) == next(x for x in range(offset, -1, -1) if x - 1 not in plain)
         match draw.choices(["add", "discard", "cut", "update", "store"], [12, 3, 1, 1, 1])[0]:
             case "add":
                 own.add(offset)
