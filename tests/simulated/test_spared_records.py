@@ -218,6 +218,16 @@ async def test_a_redaction_in_a_compacted_topic_erases_the_earlier_spared_jobs_o
         assert sorted(await site.work(DELAY_S)) == sorted([b"other", *left])
 
 
+@pytest.mark.parametrize("limit", ["log", "topic"])
+async def test_only_a_limit_of_its_topic_deletes_a_spared_job_that_no_worker_takes(cluster, limit):
+    async with Site(cluster, **{"retention": "2s"} if limit == "topic" else {}) as site:
+        await site.client.set_setting("log.retention_age", "2s")
+        await site.send(b"late", delay_s=10)
+        await site.seal(5)
+        assert await site.start() == 1
+        assert await site.work(30) == ([b"late"] if limit == "log" else [])
+
+
 async def test_the_size_limit_of_the_log_deletes_other_records_first(cluster):
     async with Site(cluster) as site:
         await site.send(b"late")

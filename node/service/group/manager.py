@@ -11,7 +11,6 @@ from typing import Final, Protocol
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.signal import Signal
 from quorumlog.node.base.yield_budget import paced, yield_now
-from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.group.group import Group, Member
 from quorumlog.node.machine.reserved_topics import queue_id_of, timed_topic_id
 from quorumlog.node.machine.result import Refused
@@ -49,13 +48,13 @@ class Session(Protocol):
 class GroupManager:
     """Runs the group coordinator: feeds it heartbeats and applied entries, and proposes its decisions."""
 
-    def __init__(self, raft_group: RaftGroup, retention: RetentionLimits) -> None:
+    def __init__(self, raft_group: RaftGroup) -> None:
         self._sessions: dict[int, tuple[Session, int]] = {}  # the newest of each member, and its group's id
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self.subscribers = Subscribers(self._machine.topics)
         self._coordinator = Coordinator(self._machine.groups, self._machine.topics, self.subscribers)
-        self.queues = QueueManager(raft_group, self.subscribers, retention)
+        self.queues = QueueManager(raft_group, self.subscribers)
         self._clock: LeaseClock | None = None  # while this node coordinates
         self._awake = Signal()
         self._topics_seen = 0, 0, 0

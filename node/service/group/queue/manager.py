@@ -14,7 +14,6 @@ from typing import Any, Final, Protocol
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.signal import Signal
 from quorumlog.node.base.yield_budget import SLICE_US, YieldBudget
-from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.group import job_acks
 from quorumlog.node.machine.group.settled import Failure, Settled
 from quorumlog.node.machine.result import Refused
@@ -77,8 +76,7 @@ class QueueMember(Protocol):
 class QueueManager:
     """Delivers the jobs of all queues to workers, and replicates job timeouts, failures and expiry."""
 
-    def __init__(self, raft_group: RaftGroup, subscribers: Subscribers, retention: RetentionLimits) -> None:
-        self._retention = retention
+    def __init__(self, raft_group: RaftGroup, subscribers: Subscribers) -> None:
         self.ack_batcher = AckBatcher(raft_group)
         self._raft_group = raft_group
         self._machine = raft_group.machine
@@ -498,7 +496,7 @@ class QueueManager:
         group, now_ms = dispatcher.group, self._raft_group.consensus.retention_time_ms
         if now_ms:
             dispatcher.credit_waits(self._raft_group.stopwatch.since_time_ms, now_s)
-        self.scheduler.expire_spared(dispatcher, self._retention.agreed(self._machine.log_limits).age_s)
+        self.scheduler.expire_spared(dispatcher)
         before_ms = now_ms - group.settings.max_age_ms
         if not group.settings.max_age_ms or before_ms <= 0 or dispatcher.awaits_reports(now_s):
             return

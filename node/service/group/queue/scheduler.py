@@ -33,9 +33,7 @@ from quorumlog.storage.errors import StorageError
 REOPENED_MAX: Final = (
     1_024  # of one queue and topic, without those in flight; further due jobs stay in lane 0
 )
-SPARED_S: Final = (
-    7 * 86_400
-)  # for which a spared job may be ready, if only a size, a count or a trim has passed it
+SPARED_S: Final = 7 * 86_400  # for which a spared job may be ready, if its topic limits only a size or count
 _WORKER_MS: Final = (
     10_000  # in addition to any age limit, so that a worker gets a job although that is very short
 )
@@ -237,15 +235,20 @@ class JobScheduler:
 
     # Retention.
 
-    def expire_spared(self, dispatcher: Dispatcher, log_age_s: float | None) -> None:
-        """Delete the jobs that retention has spared while they waited, once they have been ready too long."""
+    def expire_spared(self, dispatcher: Dispatcher) -> None:
+        """Delete the jobs that a topic's limits spared while they waited, once they have been ready too long.
+
+        Without such a limit they stay: neither `log.retention_age` nor a trim that keeps them may end them.
+        """
         now_ms = self._raft_group.consensus.retention_time_ms
         for topic_id in [each for each, own in dispatcher.group.topics.items() if own.settled]:
             key, lanes = (dispatcher.group.group_id, topic_id, None), self._lanes(dispatcher, topic_id)
             if lanes is None or not lanes.lists or key in self._running:
                 continue
-            age_ms = lanes.topic.settings.retention_ms or 1000 * (log_age_s or SPARED_S)
-            move = lanes.move()
+            limits = lanes.topic.settings
+            if not (limits.retention_ms or limits.retention_bytes or limits.retention_records):
+                continue
+            age_ms, move = limits.retention_ms or 1000 * SPARED_S, lanes.move()
             for number, settled in lanes.ownership.settled.items():
                 start, partition = (
                     lanes.topic.partitions[number].start_offset,
