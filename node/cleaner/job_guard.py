@@ -18,6 +18,9 @@ class JobGuard(Protocol):
         Raises the errors of Reader.
         """
 
+    async def without_timers(self, place: TopicPartition, end: int) -> list[int]:
+        """Return the first delayed jobs before `end` that are not due and lack a timer. Raises likewise."""
+
 
 async def safe_ends(guard: JobGuard, topic: Topic, ends: Sequence[int]) -> list[int]:
     """Lower each partition's end of a deletion to what is safe. Raises the errors of Reader."""

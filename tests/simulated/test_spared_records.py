@@ -12,7 +12,7 @@ from quorumlog.backup.target import open_target
 from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.client import OffsetOutOfRange
 from quorumlog.client.aio import AsyncClient
-from quorumlog.node.cleaner import planner, rewrite_process
+from quorumlog.node.cleaner import cleaner, planner, rewrite_process
 
 pytestmark = pytest.mark.simulated(count=1, settings={"log.segment_bytes": "64KiB"})
 
@@ -226,6 +226,41 @@ async def test_only_a_limit_of_its_topic_deletes_a_spared_job_that_no_worker_tak
         await site.seal(5)
         assert await site.start() == 1
         assert await site.work(30) == ([b"late"] if limit == "log" else [])
+
+
+async def test_the_age_limit_of_the_log_spares_a_job_that_gets_its_timer_during_a_pass(cluster, monkeypatch):
+    hold_back, has_begun, may_end = cleaner._Term._hold_back, [], []
+
+    async def slowly(term, plan, facts):
+        has_begun.extend(plan.drop.starts if plan.drop else ())
+        while has_begun and not may_end:  # noqa: ASYNC110 - the test has another loop
+            await asyncio.sleep(0.1)
+        return await hold_back(term, plan, facts)
+
+    monkeypatch.setattr(cleaner._Term, "_hold_back", slowly)
+    async with Site(cluster) as site:
+        await site.client.delete_group("q")
+        async with site.client.transaction() as transaction:
+            transaction.send("jobs", b"late", delay=f"{DELAY_S}s")
+        await site.seal()
+        await site.client.set_setting("log.retention_age", "1s")
+        await asyncio.sleep(3)
+        assert site.topic_id in has_begun
+        await site.work()
+        may_end.append(True)
+        assert await site.work(DELAY_S) == [b"late"]
+
+
+async def test_the_size_limit_of_the_log_counts_the_delayed_jobs_that_no_queue_knows(cluster):
+    async with Site(cluster) as site:
+        await site.client.delete_group("q")
+        async with site.client.transaction() as transaction:
+            for delay in ("1h", None, "1h"):
+                transaction.send("jobs", b"", delay=delay)
+        await site.client.set_setting("log.retention_bytes", "128KiB")
+        await site.seal(6)
+        assert await site.start() == 3
+        assert cluster.node(cluster.node_ids[0]).process.services.cleaner.stats.deleted_jobs == 2
 
 
 async def test_the_size_limit_of_the_log_deletes_other_records_first(cluster):

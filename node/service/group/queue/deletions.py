@@ -7,16 +7,17 @@ level 9 it spares none. A deletion must stop before such a job.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.machine.group import waiting_jobs
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.offset_set import NO_END
+from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import TopicPartition
-from quorumlog.node.service.group.queue.records import delays_in, read_batches
+from quorumlog.node.service.group.queue.records import ReadBatch, delays_in, read_batches
 from quorumlog.proto import service_pb2
 from quorumlog.proto.features import Feature, upgrade_advice
 from quorumlog.proto.reason import Reason
@@ -87,6 +88,31 @@ class Deletions:
                 advice = f'to end them, {_DROP}; to let them run, pass "keep" instead'
                 raise Refusal(Reason.BAD_REQUEST, f"{problem}: {advice}", waiting_jobs=count)
 
+    async def without_timers(self, place: TopicPartition, end: int) -> list[int]:
+        """Return the delayed jobs before `end` that are not due and lack a timer, within a limited search."""
+        topic, found = place.topic, list[int]()
+        queues = self._machine.groups.queues_of(topic.topic_id)
+        readers = {each.name: each.topics[topic.topic_id] for each in queues}
+        first = await self._first_without_timer(place, end, queues)
+        stop = min(end, topic.delayed_ends.get(place.number, 0), place.partition.stable_offset)
+        for _ in range(_READS_MAX):
+            if first >= stop:
+                break
+            batches, first = await read_batches(self._raft_group, place, range(first, stop), _READ_BYTES)
+            found += self._without_timers_in(place, batches, readers)
+        return found
+
+    def _without_timers_in(
+        self, place: TopicPartition, batches: Iterable[ReadBatch], readers: Mapping[str, Ownership]
+    ) -> Iterator[int]:
+        """Yield the delayed jobs that are not due and lack a timer. `readers` are the queues, by name."""
+        number = place.number
+        for offset, delay, wait_ms, _ in delays_in(self._raft_group, place.topic, batches):
+            own = (each for name, each in readers.items() if delay.queue in ("", name))
+            is_unknown = (each.is_open(number, offset) and not each.is_spared(number, offset) for each in own)
+            if wait_ms and (not readers or any(is_unknown)):
+                yield offset
+
     async def _first_without_timer(self, place: TopicPartition, end: int, queues: Sequence[Group]) -> int:
         """Return the first offset of a delayed job that is not due and lacks a timer, or else `end`."""
         topic, number = place.topic, place.number
@@ -99,14 +125,8 @@ class Deletions:
             if found is not None or first >= min(stop, place.partition.stable_offset):
                 break
             batches, first = await read_batches(self._raft_group, place, range(first, stop), _READ_BYTES)
-            for offset, delay, wait_ms, _ in delays_in(self._raft_group, topic, batches):
-                own = (each for name, each in readers.items() if delay.queue in ("", name))
-                is_unknown = (
-                    each.is_open(number, offset) and not each.is_spared(number, offset) for each in own
-                )
-                if wait_ms and (not readers or any(is_unknown)):
-                    first = found = offset
-                    break
+            if (found := next(self._without_timers_in(place, batches, readers), None)) is not None:
+                first = found
         if len(self._searched) >= _SEARCHES_KEPT:
             del self._searched[next(iter(self._searched))]
         self._searched[key] = first
