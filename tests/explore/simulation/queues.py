@@ -166,7 +166,7 @@ class QueueHistory(GroupHistory):
         if leader is None or group is None:
             return -1
         timers = [each.timers for each in group.topics.values() if each.timers is not None]
-        return sum(waiting.count for each in timers for waiting in each.waiting.values())
+        return sum(waiting.ready + waiting.delayed for each in timers for waiting in each.waiting.values())
 
     def settled(
         self, settle: entry_pb2.Settle, values: list[bytes], start: int, copied: list[bytes], index: int
