@@ -338,7 +338,11 @@ class Copier:
     async def _group_offsets(self, name: str) -> dict[int, int]:
         group = await self._source.describe_group(name, consistency="linearizable")
         if group.kind == "queue":
-            raise CopyRefused(f"{name} is a queue: its progress cannot be copied as offsets")
+            raise CopyRefused(
+                f"{name} is a queue: its progress cannot be copied as offsets",
+                hint=f"to move the queue, restore a backup; without --group {name}, the queue runs the "
+                "copy's completed and cancelled jobs too",
+            )
         offsets = {number: at for (topic, number), at in group.offsets.items() if topic == self._plan.topic}
         if not offsets:
             raise CopyRefused(f"group {name} has no offsets in {self._plan.topic}")

@@ -152,8 +152,9 @@ async def test_a_queue_is_refused(source: Log, target: Log) -> None:
     await fill(source, 1)
     async with source.queue("t", group="q") as queue:
         await (await anext(aiter(queue))).ack()
-    with pytest.raises(CopyRefused, match="q is a queue"):
+    with pytest.raises(CopyRefused, match="q is a queue") as refused:
         await copy(source, target, groups=["q"])
+    assert "without --group q" in refused.value.hint
 
 
 async def test_records_are_not_missed_in_silence(source: Log, target: Log) -> None:
