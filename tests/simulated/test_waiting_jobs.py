@@ -122,6 +122,20 @@ def test_a_sender_leaves_the_start_to_the_first_worker(client):
     assert work(client, start="latest") == []
 
 
+def test_a_seek_before_the_first_worker_says_why_it_has_no_offsets(client):
+    client.append(TOPIC, b"earlier")
+    client.queue(TOPIC, group=QUEUE).send(b"delayed", delay="1h")
+    with pytest.raises(InvalidRequest, match=f"no offsets to reset for group {QUEUE}") as refused:
+        client.seek_group(QUEUE, "latest")
+    assert "worker" in refused.value.hint
+
+
+def test_a_refusal_counts_one_job_in_the_singular(client):
+    client.queue(TOPIC, group=QUEUE).send(b"delayed", delay="1h")
+    with pytest.raises(InvalidRequest, match=r"1 job of queue .* waits to run"):
+        client.seek_group(QUEUE, "latest")
+
+
 def test_a_trim_does_not_delete_a_delayed_job_that_no_queue_knows_yet(client):
     with client.transaction() as transaction:
         transaction.send(TOPIC, b"delayed", delay="3s")

@@ -81,6 +81,11 @@ class AsyncGroupAdmin(Surface):
         if skips_all and topics is None and waiting_jobs != "keep":
             for lane in lanes_of(await self._current(name)):  # their jobs are skipped too
                 request.offsets.add(topic=lane.topic, partition=lane.partition, offset=lane.end)
+        if not request.offsets:
+            raise errors.InvalidRequest(
+                f"there are no offsets to reset for group {name}",
+                hint="a group gets its topics from its first consumer or worker, so start one first",
+            )
         await self._connection.write(request)
         return {parse_partition(each): offset for each, offset in offsets.items()}
 

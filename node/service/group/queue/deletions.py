@@ -84,7 +84,8 @@ class Deletions:
             if ownership is None or not (choice or end > (ownership.offset(number) or 0)):
                 continue
             if count := len(waiting_jobs.spared_of(ownership, number, end)):
-                problem = f"{count:,} jobs of queue {each.name} before offset {end} of {where} wait to run"
+                jobs, wait = ("1 job", "waits") if count == 1 else (f"{count:,} jobs", "wait")
+                problem = f"{jobs} of queue {each.name} before offset {end} of {where} {wait} to run"
                 advice = f'to end them, {_DROP}; to let them run, pass "keep" instead'
                 raise Refusal(Reason.BAD_REQUEST, f"{problem}: {advice}", waiting_jobs=count)
 
