@@ -9,14 +9,16 @@ import pytest
 from quorumlog.backup import __main__ as jobs
 from quorumlog.backup import maker
 from quorumlog.backup.catalogue import backup_ids
+from quorumlog.backup.directory_reader import read_directory
 from quorumlog.backup.object_repairer import repair_from
 from quorumlog.backup.pruner import prune
 from quorumlog.backup.target import open_target
 from quorumlog.client import DataDamaged, InvalidRequest, OffsetOutOfRange, OffsetRange, RecordLost
 from quorumlog.client.aio import connection_of
 from quorumlog.node.tiering import sweeper
-from tests.support.backups import back_up
-from tests.support.keys import OLD, write_keys
+from quorumlog.storage.format.keyring import Keyring
+from tests.support.backups import back_up, silent
+from tests.support.keys import NEW, OLD, id_of, write_keys
 from tests.support.waiting import UNIT_S, until
 
 
@@ -37,7 +39,6 @@ async def three(tiered):
     for _ in range(2):
         await tiered.send(60)
         await tiered.uploaded()
-    await until(lambda: len(tiered.archived.remote) >= 3)
     return tiered
 
 
@@ -216,6 +217,52 @@ async def test_a_reset_keeps_the_remote_records_in_the_bucket(tiered, tmp_path):
         await new.redacted()
         assert not new.is_stored(b"<record 7>")
         assert await new.read() == new.expected(2, without={7})
+
+
+async def delayed_jobs(tiered):
+    return sorted(each.record.value for each in await tiered.log.peek_group("q", "delayed"))
+
+
+@pytest.fixture
+async def spared(tiered, tmp_path):
+    """An encrypted topic with two delayed jobs in remote files, which a trim has passed."""
+    tiered.settings = {"encryption.key_file": write_keys(tmp_path / "keys", OLD, NEW)}
+    await tiered.restart()
+    await tiered.begin(partitions=1, count=60)
+    async with tiered.log.queue("events", group="q") as queue:
+        await queue.next_job()
+    for value in b"first", b"second":
+        await tiered.log.queue("events", group="q").send(value, delay="1h")
+        await tiered.send(60)
+    await tiered.uploaded()
+    await tiered.log.trim_topic("events", "latest", waiting_jobs="keep")
+    await tiered.without_grace()
+    await tiered.sweeps()
+    return tiered
+
+
+async def test_spared_jobs_in_remote_files_survive_a_key_rotation(spared, tmp_path):
+    old = set(spared.versions())
+    await spared.log.use_key(id_of(NEW), rewrite=True)
+    await spared.redacted()
+    assert old.isdisjoint(spared.versions())
+    await spared.restart(**{"encryption.key_file": write_keys(tmp_path / "new", NEW)})
+    assert await delayed_jobs(spared) == [b"first", b"second"]
+    assert spared.archived.size_bytes < 4000
+
+
+@pytest.mark.parametrize("source", ["directory", "reset"])
+async def test_spared_jobs_in_remote_files_are_restored_from_a_stopped_node(spared, tmp_path, source):
+    await spared.log.close()
+    new, backups = spared.other(tmp_path / "new"), tmp_path / "backups"
+    if source == "reset":
+        await run_job(do="reset", target=str(backups), directory=str(spared.path), to=str(new.path))
+    else:
+        with read_directory(spared.path, Keyring.from_text((tmp_path / "keys").read_text())) as stopped:
+            await maker.BackupMaker(stopped, open_target(str(backups)), 0, silent).make()
+        await restore(backups, new, bucket="none")
+    async with new.running(**spared.settings):
+        assert (await delayed_jobs(new), await new.read()) == ([b"first", b"second"], {})
 
 
 async def test_a_group_passes_a_gap_at_the_end_of_a_partition(tiered):
