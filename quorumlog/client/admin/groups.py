@@ -78,6 +78,7 @@ class AsyncGroupAdmin(Surface):
         offsets = to if isinstance(to, Mapping) else await self.group_offsets_at(name, to, topics=topics)
         request = arguments.request(service_pb2.SeekGroupRequest, group=name, offsets=wire_offsets(offsets))
         request.waiting_jobs = choice
+        await self._connection.delays.check_choice(choice)
         if skips_all and topics is None and waiting_jobs != "keep":
             for lane in lanes_of(await self._current(name)):  # their jobs are skipped too
                 request.offsets.add(topic=lane.topic, partition=lane.partition, offset=lane.end)

@@ -27,6 +27,12 @@ class DelayRules:
         if not await self._has(Feature.JOB_TIMERS, deadline):
             raise errors.Unsupported(upgrade_advice(what, Feature.JOB_TIMERS.level, self._level))
 
+    async def check_choice(self, choice: service_pb2.WaitingChoice) -> None:
+        """Raise Unsupported for "keep" at level 8, where a leader of the last release would drop the jobs."""
+        if choice == service_pb2.WAITING_KEEP and not await self._has(Feature.WAITING_JOBS, None):
+            what = "keeping waiting jobs"
+            raise errors.Unsupported(upgrade_advice(what, Feature.WAITING_JOBS.level, self._level))
+
     async def _has(self, feature: Feature, deadline: Deadline | None) -> bool:
         if not feature.is_in(self._level):
             request = service_pb2.StatusRequest(local=True)

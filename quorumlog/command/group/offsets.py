@@ -91,7 +91,9 @@ async def seek(options: Options) -> int:
         skipped, again = sum(max(0, each) for each in moves), sum(max(0, -each) for each in moves)
         print_info(f"{options.group}: {pluralize(skipped, 'record')} to skip, {again:,} to redeliver")
         if group.queue is not None and group.queue.delayed and (skipped or _skips_everything(options)):
-            print_info(f"{pluralize(group.queue.delayed, 'job')} of the queue wait; see --waiting-jobs")
+            choice = options.waiting_jobs
+            fate = f"{choice}s those before the new offsets" if choice else "needs --waiting-jobs to pass any"
+            print_info(f"the queue has {pluralize(group.queue.delayed, 'waiting job')}; the seek {fate}")
         if options.execute and _skips_everything(options):
             offsets = await client.seek_group(options.group, "latest", waiting_jobs=options.waiting_jobs)
         elif options.execute:
