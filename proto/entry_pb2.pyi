@@ -817,7 +817,7 @@ class MoveJobs(_message.Message):
     def __init__(self, group_id: _Optional[int] = ..., topic_id: _Optional[int] = ..., begins: bool = ..., lane: _Optional[int] = ..., read_from: _Optional[int] = ..., read_until: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[MovedJobs, _Mapping]]] = ..., redriven: _Optional[int] = ..., request_id: _Optional[int] = ..., ends_unlisted: bool = ..., lists: bool = ...) -> None: ...
 
 class MovedJobs(_message.Message):
-    __slots__ = ("partition", "granted_at", "parked", "redriven", "lowest", "due", "ended", "cancelled", "cancelled_timers", "revived", "adopted", "foreign", "expired")
+    __slots__ = ("partition", "granted_at", "parked", "redriven", "lowest", "due", "ended", "cancelled", "cancelled_timers", "revived", "adopted", "foreign", "expired", "searched_from", "searched_until")
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     GRANTED_AT_FIELD_NUMBER: _ClassVar[int]
     PARKED_FIELD_NUMBER: _ClassVar[int]
@@ -831,6 +831,8 @@ class MovedJobs(_message.Message):
     ADOPTED_FIELD_NUMBER: _ClassVar[int]
     FOREIGN_FIELD_NUMBER: _ClassVar[int]
     EXPIRED_FIELD_NUMBER: _ClassVar[int]
+    SEARCHED_FROM_FIELD_NUMBER: _ClassVar[int]
+    SEARCHED_UNTIL_FIELD_NUMBER: _ClassVar[int]
     partition: int
     granted_at: int
     parked: _containers.RepeatedScalarFieldContainer[int]
@@ -844,7 +846,9 @@ class MovedJobs(_message.Message):
     adopted: _containers.RepeatedScalarFieldContainer[int]
     foreign: _containers.RepeatedScalarFieldContainer[int]
     expired: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, partition: _Optional[int] = ..., granted_at: _Optional[int] = ..., parked: _Optional[_Iterable[int]] = ..., redriven: _Optional[int] = ..., lowest: _Optional[int] = ..., due: _Optional[_Iterable[int]] = ..., ended: _Optional[_Iterable[_Union[EndedTimer, _Mapping]]] = ..., cancelled: _Optional[_Iterable[int]] = ..., cancelled_timers: _Optional[_Iterable[int]] = ..., revived: _Optional[_Iterable[int]] = ..., adopted: _Optional[_Iterable[int]] = ..., foreign: _Optional[_Iterable[int]] = ..., expired: _Optional[_Iterable[int]] = ...) -> None: ...
+    searched_from: int
+    searched_until: int
+    def __init__(self, partition: _Optional[int] = ..., granted_at: _Optional[int] = ..., parked: _Optional[_Iterable[int]] = ..., redriven: _Optional[int] = ..., lowest: _Optional[int] = ..., due: _Optional[_Iterable[int]] = ..., ended: _Optional[_Iterable[_Union[EndedTimer, _Mapping]]] = ..., cancelled: _Optional[_Iterable[int]] = ..., cancelled_timers: _Optional[_Iterable[int]] = ..., revived: _Optional[_Iterable[int]] = ..., adopted: _Optional[_Iterable[int]] = ..., foreign: _Optional[_Iterable[int]] = ..., expired: _Optional[_Iterable[int]] = ..., searched_from: _Optional[int] = ..., searched_until: _Optional[int] = ...) -> None: ...
 
 class EndedTimer(_message.Message):
     __slots__ = ("offset", "attempts", "ready_ms")
@@ -1572,7 +1576,7 @@ class GroupMember(_message.Message):
     def __init__(self, member_id: _Optional[int] = ..., uuid: _Optional[bytes] = ..., instance_id: _Optional[str] = ..., client_id: _Optional[str] = ..., identity: _Optional[str] = ..., host: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., globs: _Optional[_Iterable[str]] = ..., lease_ms: _Optional[int] = ..., joined_ms: _Optional[int] = ..., kafka_id: _Optional[str] = ..., rebalance_ms: _Optional[int] = ..., metadata: _Optional[bytes] = ..., assignment: _Optional[bytes] = ..., matched: _Optional[int] = ..., regex: _Optional[str] = ..., assignor: _Optional[str] = ..., rack: _Optional[str] = ..., epoch: _Optional[int] = ..., previous_epoch: _Optional[int] = ..., announced: _Optional[int] = ..., acknowledged: _Optional[int] = ..., has_deleted: bool = ...) -> None: ...
 
 class GroupPartitions(_message.Message):
-    __slots__ = ("topic_id", "offsets", "commit_ms", "owners", "granted_at", "pending", "metadata", "stopped_at", "settled", "dead", "expired", "leader_epochs", "assignment_epochs", "gap_starts", "timers", "redriven", "cancellations")
+    __slots__ = ("topic_id", "offsets", "commit_ms", "owners", "granted_at", "pending", "metadata", "stopped_at", "settled", "dead", "expired", "leader_epochs", "assignment_epochs", "gap_starts", "timers", "redriven", "cancellations", "unsearched")
     class MetadataEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1594,6 +1598,13 @@ class GroupPartitions(_message.Message):
         key: int
         value: SettledRecords
         def __init__(self, key: _Optional[int] = ..., value: _Optional[_Union[SettledRecords, _Mapping]] = ...) -> None: ...
+    class UnsearchedEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: Unsearched
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[_Union[Unsearched, _Mapping]] = ...) -> None: ...
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     OFFSETS_FIELD_NUMBER: _ClassVar[int]
     COMMIT_MS_FIELD_NUMBER: _ClassVar[int]
@@ -1611,6 +1622,7 @@ class GroupPartitions(_message.Message):
     TIMERS_FIELD_NUMBER: _ClassVar[int]
     REDRIVEN_FIELD_NUMBER: _ClassVar[int]
     CANCELLATIONS_FIELD_NUMBER: _ClassVar[int]
+    UNSEARCHED_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     offsets: _containers.RepeatedScalarFieldContainer[int]
     commit_ms: _containers.RepeatedScalarFieldContainer[int]
@@ -1628,7 +1640,18 @@ class GroupPartitions(_message.Message):
     timers: QueueTimers
     redriven: int
     cancellations: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, topic_id: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., commit_ms: _Optional[_Iterable[int]] = ..., owners: _Optional[_Iterable[int]] = ..., granted_at: _Optional[_Iterable[int]] = ..., pending: _Optional[_Iterable[int]] = ..., metadata: _Optional[_Mapping[int, str]] = ..., stopped_at: _Optional[_Mapping[int, int]] = ..., settled: _Optional[_Mapping[int, SettledRecords]] = ..., dead: _Optional[int] = ..., expired: _Optional[int] = ..., leader_epochs: _Optional[_Iterable[int]] = ..., assignment_epochs: _Optional[_Iterable[int]] = ..., gap_starts: _Optional[_Iterable[int]] = ..., timers: _Optional[_Union[QueueTimers, _Mapping]] = ..., redriven: _Optional[int] = ..., cancellations: _Optional[_Iterable[int]] = ...) -> None: ...
+    unsearched: _containers.MessageMap[int, Unsearched]
+    def __init__(self, topic_id: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., commit_ms: _Optional[_Iterable[int]] = ..., owners: _Optional[_Iterable[int]] = ..., granted_at: _Optional[_Iterable[int]] = ..., pending: _Optional[_Iterable[int]] = ..., metadata: _Optional[_Mapping[int, str]] = ..., stopped_at: _Optional[_Mapping[int, int]] = ..., settled: _Optional[_Mapping[int, SettledRecords]] = ..., dead: _Optional[int] = ..., expired: _Optional[int] = ..., leader_epochs: _Optional[_Iterable[int]] = ..., assignment_epochs: _Optional[_Iterable[int]] = ..., gap_starts: _Optional[_Iterable[int]] = ..., timers: _Optional[_Union[QueueTimers, _Mapping]] = ..., redriven: _Optional[int] = ..., cancellations: _Optional[_Iterable[int]] = ..., unsearched: _Optional[_Mapping[int, Unsearched]] = ...) -> None: ...
+
+class Unsearched(_message.Message):
+    __slots__ = ("first", "end", "skipped_ms")
+    FIRST_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_MS_FIELD_NUMBER: _ClassVar[int]
+    first: int
+    end: int
+    skipped_ms: int
+    def __init__(self, first: _Optional[int] = ..., end: _Optional[int] = ..., skipped_ms: _Optional[int] = ...) -> None: ...
 
 class QueueTimers(_message.Message):
     __slots__ = ("heads", "marks", "waiting")

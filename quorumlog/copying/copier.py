@@ -176,6 +176,8 @@ class Copier:
         while True:
             topic = await self._describe()
             ledger = await self._prepare(topic)
+            if not self.positions and any(each.start_offset for each in topic.partitions):
+                await self._skip_spared_jobs(topic)
             try:
                 if await self._copy(topic, ledger):
                     break
@@ -267,6 +269,15 @@ class Copier:
             raise CopyRefused(error.message, hint="to skip the lost records, use --skip-missing")
         self._warn(error.message)
         await consumer.seek(topic.name, int(error.metadata["partition"]), error.earliest)
+
+    async def _skip_spared_jobs(self, topic: Topic) -> None:
+        """Only its queue can read a waiting job that retention or a trim has passed."""
+        if jobs := (await self._source.trim_topic(topic.name, "earliest", dry_run=True)).waiting_jobs:
+            problem = f"the copy would lack {jobs:,} waiting job(s) from before the start of {topic.name}"
+            if not self._plan.skip_missing:
+                hint = "restore a backup of the topic to keep them, or use --skip-missing"
+                raise CopyRefused(problem, hint=hint)
+            self._warn(problem)
 
     async def _skip_tombstones(self, error: DeletesMissed) -> None:
         problem = f"source {error.message}, so the copy may have keys that the source has deleted"

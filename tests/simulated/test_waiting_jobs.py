@@ -5,10 +5,12 @@ import time
 
 import pytest
 
-from quorumlog.client import AsyncClient, InvalidRequest, UnknownOption
+from quorumlog.client import AsyncClient, InvalidRequest, UnknownOption, Unsupported
+from quorumlog.copying.copier import Copier, CopyPlan, CopyRefused
 from quorumlog.node.machine.feature_level import NEWEST_LEVEL, FeatureLevel
 from quorumlog.node.machine.group import settled
 from quorumlog.node.service.group.queue import queue_partition, scheduler, timer_lanes
+from quorumlog.node.service.group.queue.deletions import Deletions
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.slow
@@ -116,10 +118,77 @@ def test_a_queue_that_starts_at_the_end_gets_what_it_has_sent(client):
     assert work(client, 3, start="latest") == [b"delayed"]
 
 
-def test_a_sender_leaves_the_start_to_the_first_worker(client):
+@pytest.mark.parametrize("skip", ["worker", "seek", "another sender"])
+def test_a_first_offset_skips_only_the_jobs_that_do_not_wait(client, skip, monkeypatch):
+    monkeypatch.setattr(scheduler, "TIMERS_MAX", 2)
     client.append(TOPIC, b"history")
-    client.queue(TOPIC, group=QUEUE).send(b"delayed", delay="1h")
+    sent_s, queue = time.monotonic(), client.queue(TOPIC, group=QUEUE)
+    queue.send(b"overdue", delay="1s")
+    client.queue(TOPIC, group="other").send(b"foreign", delay="8s")
+    for value in b"first", b"cancelled":
+        queue.send(value, delay="8s")
+    with client.transaction() as transaction:
+        transaction.send(TOPIC, b"second", delay="8s")
+    time.sleep(2)
+    if skip == "seek":
+        client.seek_group(QUEUE, "latest", topics=[TOPIC])
+    elif skip == "another sender":
+        client.configure_group(QUEUE, start="latest")
+        client.queue(TOPIC, group=QUEUE).send(b"later", delay="1h")
     assert work(client, start="latest") == []
+    client.transfer_leadership()
+    assert cancel(client, 4)
+    with client.queue(TOPIC, group=QUEUE) as queue:
+        assert (job := queue.next_job()).ack()
+    assert 8 <= time.monotonic() - sent_s < 10
+    assert [job.value, *work(client, 9)] == [b"first", b"second"]
+
+
+def test_the_next_leader_continues_the_search_for_skipped_jobs(cluster, client, monkeypatch):
+    client.append(TOPIC, b"history")
+    client.queue(TOPIC, group=QUEUE).send(b"delayed", delay="2s")
+    with monkeypatch.context() as patch:
+        patch.setattr(scheduler.JobScheduler, "_search_skipped", lambda *_: asyncio.sleep(0.1))
+        with client.queue(TOPIC, group=QUEUE, start="latest"):
+            eventually(lambda: client.describe_group(QUEUE).offsets == {(TOPIC, 0): 2})
+        for node_id in cluster.node_ids:
+            cluster.stop(node_id)
+    time.sleep(5)
+    cluster.start()
+    assert work(client, 5) == [b"delayed"]
+
+
+def test_retention_spares_the_job_of_a_queue_without_a_worker_beside_another_queue(client):
+    client.append(TOPIC, b"history")
+    client.queue(TOPIC, group="late").send(b"delayed", delay="20s")
+    client.append(TOPIC, b"last")
+    assert work(client) == [b"history", b"last"]
+    client.alter_topic(TOPIC, retention="1s")
+    time.sleep(5)
+    with pytest.raises(InvalidRequest, match="start a worker first"):
+        client.trim_topic(TOPIC, 3)
+    with client.queue(TOPIC, group="late", start="latest", idle_ms=20_000) as queue:
+        assert [job.value for job in queue if job.ack()] == [b"delayed"]
+
+
+def test_a_refusal_counts_the_jobs_of_all_partitions(client):
+    client.add_partitions(TOPIC, 3)
+    for number in range(9):
+        client.queue(TOPIC, group=QUEUE).send(b"", b"%d" % number, delay="1h")
+    with pytest.raises(InvalidRequest, match="9 jobs"):
+        client.seek_group(QUEUE, "latest")
+
+
+async def test_a_copy_stops_at_jobs_that_only_their_queue_can_read(cluster):
+    async with AsyncClient(cluster.servers) as client:
+        await client.create_topic(TOPIC)
+        await client.queue(TOPIC, group=QUEUE).send(b"delayed", delay="1h")
+        await client.trim_topic(TOPIC, "latest", waiting_jobs="keep")
+        with pytest.raises(CopyRefused, match="1 waiting job"):
+            await Copier(client, client, CopyPlan(TOPIC, "copy"), pytest.fail).run()
+        warnings = []
+        await Copier(client, client, CopyPlan(TOPIC, "copy", skip_missing=True), warnings.append).run()
+        assert "1 waiting job" in warnings[0]
 
 
 def test_a_seek_before_the_first_worker_says_why_it_has_no_offsets(client):
@@ -217,9 +286,18 @@ async def test_due_jobs_that_run_keep_no_other_one_waiting(cluster, monkeypatch)
 def test_at_level_8_a_move_that_would_end_them_is_refused(client, move):
     wait_for_a_delay_and_a_retry(client)
     with pytest.raises(InvalidRequest, match="feature level 9"):
-        MOVES[move](client, waiting_jobs="keep") if move in MOVES else client.seek_group(QUEUE, 1)
+        MOVES[move](client) if move in MOVES else client.seek_group(QUEUE, 1)
     assert cancel(client, 1)
     assert work(client, 9) == [b"delayed"]
+
+
+@at_level_8
+@pytest.mark.parametrize("move", MOVES)
+def test_at_level_8_the_client_does_not_rely_on_the_leader_to_keep_them(client, move, monkeypatch):
+    wait_for_a_delay_and_a_retry(client)
+    monkeypatch.setattr(Deletions, "confirm", lambda *_: asyncio.sleep(0))  # as in the last release
+    with pytest.raises(Unsupported, match="feature level 9"):
+        MOVES[move](client, waiting_jobs="keep")
 
 
 @at_level_8

@@ -16,6 +16,7 @@ from quorumlog.node.machine.group.assignments import first_offset
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.groups import Groups
 from quorumlog.node.machine.group.job_acks import MAX_SETTLED
+from quorumlog.node.machine.group.offset_set import NO_END
 from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.group.settled import Failure, Settled
 from quorumlog.node.machine.group.timers import Timers, Waiting
@@ -180,6 +181,7 @@ class JobMoves(Part):
                 first = first_offset(group, topic, number, 0) if obeys_start else partition.start_offset
                 ownership.set_offset(number, first, context.time_ms)
                 ownership.grant(number, 0, context.stamp)
+                waiting_jobs.spare_skipped(ownership, topic, number, context.time_ms)
         group.bump_epoch(context)
         self._groups.change(group)
 
@@ -205,6 +207,12 @@ def _why_not(
         ownership.is_open(number, offset) for offset in (*moved.parked, *moved.cancelled, *moved.foreign)
     ):
         return _outdated("the job was completed")
+    if moved.searched_until:
+        rest = ownership.unsearched.get(number)
+        if rest is None or rest.first != moved.searched_from:
+            return _outdated("the records were searched")
+        if min(moved.revived, default=NO_END) < topic.partitions[number].start_offset:
+            return _outdated("the job was deleted")
     if lists:
         listed = ownership.waiting(number).listed
         return (
@@ -230,6 +238,8 @@ def _move_listed(
     expired = [each for each in moved.expired if each < start and each in settled.reopened]
     if passed := [*closed, *moved.foreign, *expired]:
         ownership.pass_jobs(number, settled.pass_over(ownership.offset(number) or 0, passed), time_ms)
+    if moved.searched_until and (rest := ownership.unsearched.get(number)):
+        waiting_jobs.keep_unsearched(ownership, number, rest._replace(first=moved.searched_until))
     reopened = []
     if ownership.timers is not None:
         waiting = ownership.timers.waiting.setdefault(number, Waiting())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from quorumlog.node.machine.group.settled import Settled
 from quorumlog.node.machine.group.timers import Timers, Waiting
@@ -13,6 +13,14 @@ from quorumlog.proto import entry_pb2
 NO_ONE: Final = 2**64 - 1  # pending owner of a partition that its owner must release
 _NOBODY: Final = Waiting()
 _COLUMNS: Final = ("offsets", "commit_ms", "owners", "granted_at", "pending")
+
+
+class Unsearched(NamedTuple):
+    """Records that a queue's first offset has skipped. The leader searches them for waiting jobs."""
+
+    first: int
+    end: int
+    skipped_ms: int
 
 
 class Ownership:
@@ -41,6 +49,7 @@ class Ownership:
         "settled",
         "stopped_at",
         "timers",
+        "unsearched",
     )
 
     offsets: array[int]
@@ -63,6 +72,7 @@ class Ownership:
         self.expired = 0
         self.redriven = 0  # `dead` still has them, because a metric's counter must not fall
         self.timers: Timers | None = None  # of a queue, from its first timer on
+        self.unsearched: dict[int, Unsearched] = {}  # of a queue, by partition
         self.cancellations = array("Q")  # the ids of a queue's last requests that have cancelled a job
 
     def __len__(self) -> int:
@@ -172,7 +182,7 @@ class Ownership:
         copied.assignment_epochs = self.assignment_epochs[:]
         copied.gap_starts = self.gap_starts[:]
         copied.dead, copied.expired, copied.redriven = self.dead, self.expired, self.redriven
-        copied.cancellations = self.cancellations[:]
+        copied.cancellations, copied.unsearched = self.cancellations[:], dict(self.unsearched)
         copied.timers = self.timers and self.timers.copy()
         return copied
 
@@ -195,6 +205,9 @@ class Ownership:
             expired=self.expired,
             timers=None if self.timers is None else self.timers.to_state(),
             cancellations=self.cancellations.tolist(),
+            unsearched={
+                number: entry_pb2.Unsearched(**each._asdict()) for number, each in self.unsearched.items()
+            },
             **columns,
         )
 
@@ -214,5 +227,9 @@ class Ownership:
         made.gap_starts = array("Q", state.gap_starts)
         made.dead, made.expired, made.redriven = state.dead, state.expired, state.redriven
         made.cancellations = array("Q", state.cancellations)
+        made.unsearched = {
+            number: Unsearched(each.first, each.end, each.skipped_ms)
+            for number, each in state.unsearched.items()
+        }
         made.timers = Timers.of(state.timers) if state.HasField("timers") else None
         return made

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.offset_set import NO_END, OffsetSet
-from quorumlog.node.machine.group.ownership import Ownership
+from quorumlog.node.machine.group.ownership import Ownership, Unsearched
 from quorumlog.node.machine.group.settled import Settled
 from quorumlog.node.machine.topics import Topic
 
@@ -53,6 +53,20 @@ def stored_start(queues: Iterable[Group], topic: Topic, number: int) -> int:
     return min([topic.partitions[number].start_offset, *firsts])
 
 
+def spare_skipped(ownership: Ownership, topic: Topic, number: int, time_ms: int) -> None:
+    """After a queue has got its first offset, let the leader find the delayed jobs before that."""
+    end = min(ownership.offset(number) or 0, topic.delayed_ends.get(number, 0))
+    keep_unsearched(ownership, number, Unsearched(topic.partitions[number].start_offset, end, time_ms))
+
+
+def keep_unsearched(ownership: Ownership, number: int, rest: Unsearched) -> None:
+    """Store what remains to be searched in a partition, unless that is nothing."""
+    if rest.first < rest.end:
+        ownership.unsearched[number] = rest
+    else:
+        ownership.unsearched.pop(number, None)
+
+
 def spare_failed(ownership: Ownership, number: int, end: int, time_ms: int) -> None:
     """Let a queue's offset pass its failed jobs before `end`, which stay open."""
     if (settled := ownership.settled.get(number)) is None:
@@ -86,6 +100,8 @@ def seek(ownership: Ownership, number: int, offset: int, *, drops: bool) -> None
     A replayed job that still has its timer waits for that, even if it was cancelled.
     """
     before, after = ownership.settled.get(number) or Settled(), Settled()
+    if rest := ownership.unsearched.get(number):
+        keep_unsearched(ownership, number, rest._replace(end=0 if drops else min(rest.end, offset)))
     if not drops:
         after.failed = {each: kept for each, kept in before.failed.items() if each < offset}
         after.reopened = dict.fromkeys(after.failed, 0)

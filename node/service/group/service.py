@@ -259,10 +259,10 @@ class GroupService:
         offsets = [each for each in offsets if not self._repeats_hidden_jobs(group, each)]
         if not offsets:
             return True
-        for each in offsets if group.kind == entry_pb2.GROUP_QUEUE else ():
-            place = self._raft_group.reader.place(each.topic, each.partition, each.topic_id)
-            end = min(each.offset, place.partition.next_offset)
-            await self._deletions.confirm(place, end, request.waiting_jobs, group)
+        if group.kind == entry_pb2.GROUP_QUEUE:
+            place = self._raft_group.reader.place
+            ends = [(place(each.topic, each.partition, each.topic_id), each.offset) for each in offsets]
+            await self._deletions.confirm(ends, request.waiting_jobs, group)
         mark = f"{SOUGHT}{(self._machine.applied_index + 1) << STAMP_BITS}"
         seek = entry_pb2.SeekGroup(group_id=group.group_id, topics=offsets_of(offsets))
         seek.drops_waiting = request.waiting_jobs == pb.WAITING_DROP and self._deletions.spares

@@ -310,6 +310,8 @@ def _cancellation(
 ) -> entry_pb2.MoveJobs | None:
     """Return the operation that cancels a job, or None if it has ended. `batch` has its unlisted timer."""
     moved = lanes.part(move := lanes.move(), number)
+    if (rest := lanes.ownership.unsearched.get(number)) and rest.first <= offset < rest.end:
+        raise Refusal(Reason.BUSY, "the leader is still giving the delayed jobs their timers; retry")
     if offset in lanes.ownership.waiting(number).listed:
         moved.cancelled_timers.append(offset)
     elif batch is not None:

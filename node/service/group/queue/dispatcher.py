@@ -196,8 +196,8 @@ class Dispatcher:
                     yield from _jobs(place, known, known.drop_deleted(start))
                 else:
                     yield from self._close(place)
-            if number in ownership.settled:  # the delays of its failed jobs begin now
-                self._activate(place, now_s)
+            if number in ownership.settled or number in ownership.unsearched:
+                self._activate(place, now_s)  # the delays of its failed jobs begin now
             elif offset is not None and offset < self._end(place):
                 self.appended(place)
             else:
@@ -464,7 +464,7 @@ class Dispatcher:
             if self.is_source(place):
                 end = self._checked_end(place, partition)
                 self._backlog.count(place, partition.ready(end, now_s))
-                is_unchecked = end < self._end(place)
+                is_unchecked = end < self._end(place) or place[1] in self.group.topics[place[0]].unsearched
                 if partition.is_crowded or (is_unchecked and (self.lists or partition.may_read_ahead(end))):
                     self.to_schedule.append(place)
                 is_active = bool(partition.in_flight) or partition.next_s < float("inf") or is_unchecked

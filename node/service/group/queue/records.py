@@ -69,8 +69,10 @@ class DelayedJob(NamedTuple):
     attempts: int  # that had failed before it was appended
 
 
-def delays_in(raft_group: RaftGroup, topic: Topic, batches: Iterable[ReadBatch]) -> Iterator[DelayedJob]:
-    """Yield the delayed jobs among some records of a topic."""
+def delays_in(
+    raft_group: RaftGroup, topic: Topic, batches: Iterable[ReadBatch], ago_ms: int = 0
+) -> Iterator[DelayedJob]:
+    """Yield the delayed jobs among some records of a topic, with the waits that they had `ago_ms` ago."""
     stopwatch = raft_group.stopwatch
     for batch in batches:
         row, parts = batch.row, batch.columns.parts
@@ -81,7 +83,8 @@ def delays_in(raft_group: RaftGroup, topic: Topic, batches: Iterable[ReadBatch])
                 if parts is not None:
                     (appended_ms,) = parts.times_at([offset - row.base_offset], row.append_time_ms)
                     waited_ms = stopwatch.since_time_ms(appended_ms)
-                yield DelayedJob(offset, delay, max(0, delay.delay_ms - waited_ms), attempts_of(headers))
+                wait_ms = max(0, delay.delay_ms - waited_ms + ago_ms)
+                yield DelayedJob(offset, delay, wait_ms, attempts_of(headers))
 
 
 def append_of(topic: Topic, near: int, record: Record, contents: int) -> tuple[entry_pb2.Append, bytes]:

@@ -13,6 +13,7 @@ from typing import Any, Final, TypeAlias
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.machine.group.job_moves import MAX_CANCELLED
+from quorumlog.node.machine.group.ownership import Unsearched
 from quorumlog.node.machine.group.settled import Settled
 from quorumlog.node.raft_group.proposals import PROPOSAL_S
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -143,6 +144,8 @@ class JobScheduler:
         lanes, partition = self._lanes(dispatcher, place[0]), dispatcher.partitions.get(place)
         if lanes is None or partition is None:
             return
+        if rest := lanes.ownership.unsearched.get(place[1]):
+            await self._search_skipped(lanes, place[1], rest)
         if retries := partition.hold_back_retries(self._clock(), PROPOSAL_S, TIMERS_MAX):
             number, granted_at = place[1], partition.granted_at
             timers = [
@@ -152,8 +155,29 @@ class JobScheduler:
             await lanes.commit(_parking(lanes, timers), timers)
         elif unchecked := dispatcher.unchecked(place):
             await self._read_ahead(lanes, place[1], partition, unchecked)
-        else:  # its crowding ends only when workers complete jobs
+        elif not rest:  # its crowding ends only when workers complete jobs
             await asyncio.sleep(_RETRY_S)
+
+    async def _search_skipped(self, lanes: TimerLanes, number: int, rest: Unsearched) -> None:
+        """Give timers to the next jobs that were waiting when the queue's first offset skipped them."""
+        place, moved = TopicPartition(lanes.topic, number), lanes.part(move := lanes.move(), number)
+        moved.searched_from, moved.searched_until, timers = rest.first, rest.end, list[Timer]()
+        if offsets := range(max(rest.first, place.partition.start_offset), rest.end):
+            batches, moved.searched_until = await read_batches(self._raft_group, place, offsets, _READ_BYTES)
+            if moved.searched_until == offsets.start:  # an open transaction hides the following records
+                await asyncio.sleep(_RETRY_S)
+                return
+            ago_ms = self._raft_group.stopwatch.since_time_ms(rest.skipped_ms)
+            for offset, delay, wait_ms, attempts in delays_in(self._raft_group, lanes.topic, batches, ago_ms):
+                if len(timers) == TIMERS_MAX:
+                    moved.searched_until = offset
+                    break
+                if wait_ms and delay.queue in ("", lanes.group.name):
+                    moved.revived.append(offset)
+                    timers.append(
+                        Timer(number, offset, moved.granted_at, attempts, 0, max(0, wait_ms - ago_ms))
+                    )
+        await lanes.commit(move, timers)
 
     async def _read_ahead(
         self, lanes: TimerLanes, number: int, partition: QueuePartition, offsets: range
