@@ -31,7 +31,7 @@ async def clients(node, authority):
     )
     async with ops:
         await ops.grant("ops", ROLES)
-        await ops.grant("owner", ROLES, topics=["pay", "pay-dead"], groups=["payer"])
+        await ops.grant("owner", ROLES, topics=["pay", "pay-dead"], groups=["payer", "unread"])
         await ops.grant("tenant", ROLES, topics=["own"], groups=["*"])
         for name in ("pay", "pay-dead", "own"):
             await ops.create_topic(name)
