@@ -393,4 +393,4 @@ THRESHOLDS = {
 }
 PATHS = dict.fromkeys(f"{kind}, {event}" for kind, event in product(KINDS, EVENTS))
 
-MODEL = Model("jobs", play, THRESHOLDS, PATHS, gate_runs=12, kind="features")
+MODEL = Model("jobs", play, THRESHOLDS, PATHS, gate_runs=40, kind="features")

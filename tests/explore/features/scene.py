@@ -4,6 +4,7 @@ import asyncio
 import inspect
 import tempfile
 import time
+import warnings
 from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
@@ -32,9 +33,18 @@ class Scene:
         self.numbers = count()  # for the names of copies
         self.healed_s = -float("inf")
         self._random = Random(random.random())
+        self._clients = []
 
     def client(self, **timeouts):
-        return Punctual(AsyncClient(self.cluster.servers, **timeouts))
+        self._clients.append(client := AsyncClient(self.cluster.servers, **timeouts))
+        return Punctual(client)
+
+    def abandon_clients(self):
+        """A run that finds a fault leaves its clients open. Their warnings must not fail a later test."""
+        with warnings.catch_warnings(action="ignore"):
+            for client in self._clients:
+                for each in (client, *client._connection.producers):
+                    each.__del__()
 
     async def fault(self, name=None):
         """Inject one fault, mostly into the leader, and heal it."""
@@ -135,4 +145,8 @@ def scene_of(random, **options):
         tempfile.TemporaryDirectory(prefix="quorumlog-features-", dir=MEMORY) as directory,
         SimulatedCluster(seed=random.randrange(2**32), settings=SETTINGS, **options) as cluster,
     ):
-        yield Scene(cluster, random, Path(directory))
+        scene = Scene(cluster, random, Path(directory))
+        try:
+            yield scene
+        finally:
+            scene.abandon_clients()
