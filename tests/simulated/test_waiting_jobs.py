@@ -171,6 +171,11 @@ def test_retention_spares_the_job_of_a_queue_without_a_worker_beside_another_que
         assert [job.value for job in queue if job.ack()] == [b"delayed"]
 
 
+def test_a_delayed_job_is_listed_as_soon_as_it_is_sent(client):
+    client.queue(TOPIC, group=QUEUE).send(b"delayed", delay="1h")
+    assert [each.record.value for each in client.peek_group(QUEUE, "delayed")] == [b"delayed"]
+
+
 def test_a_refusal_counts_the_jobs_of_all_partitions(client):
     client.add_partitions(TOPIC, 3)
     for number in range(9):

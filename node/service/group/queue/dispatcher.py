@@ -318,6 +318,17 @@ class Dispatcher:
             return range(0)
         return range(max(partition.checked, partition.first_new), min(end, self._end(place)))
 
+    @property
+    def has_unchecked(self) -> bool:
+        """Whether some new jobs may be delayed, and have no timers yet."""
+        for topic in filter(None, map(self._topics.with_id, self.group.topics)):
+            for number, end in topic.delayed_ends.items():
+                if (offset := self.group.topics[topic.topic_id].offset(number)) is not None and offset < end:
+                    place = topic.topic_id, number
+                    if place not in self._partitions or self.unchecked(place):
+                        return True
+        return False
+
     def awaits_reports(self, now_s: float) -> bool:
         """Return whether this new leader still waits for workers to report the jobs that they hold."""
         return bool(self._silent) and now_s < self._begins_s

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import heapq
 import math
 from collections.abc import Iterable, Iterator
@@ -31,6 +32,8 @@ from quorumlog.proto.reason import Reason
 
 _RECORDS_MAX: Final = 1_000  # per partition
 _RUNNING_MAX: Final = 10  # per queue, on the status page
+_TIMERS_S: Final = 1.0
+_POLL_S: Final = 0.02
 _WAIT_S: Final = 5.0
 _PARTITION_US: Final = 15  # to describe one
 _RECORD_US: Final = 4
@@ -63,12 +66,22 @@ class QueueInspection:
         request = await parse(pb.InspectQueueRequest, raw)
         call.caller.require_group(request.group)
 
-        async def apply(_left_s: float) -> bytes:
+        async def apply(left_s: float) -> bytes:
+            await self._await_timers(request.group, min(_TIMERS_S, left_s / 2))
             return (
                 await self._described(request, call.caller.calling(Method.LIST_TOPICS))
             ).SerializeToString()
 
         return await self._router.submit(Method.INSPECT_QUEUE, raw, call, apply, _WAIT_S)
+
+    async def _await_timers(self, name: str, most_s: float) -> None:
+        """Wait briefly for the timers of jobs that were just sent, or those would be missing in the list."""
+        for _ in range(int(most_s / _POLL_S)):
+            group = self._machine.groups.named(name)
+            found = None if group is None else self._manager.dispatcher(group.group_id)
+            if found is None or not found[0].has_unchecked:
+                return
+            await asyncio.sleep(_POLL_S)
 
     def totals(self, group: Group) -> service_pb2.Figures.Queue | None:
         """Count the jobs of a queue that are not done. Return None if this node is not the leader.
