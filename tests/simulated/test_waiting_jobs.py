@@ -93,6 +93,7 @@ def test_a_later_leader_tells_of_every_deleted_job_around_a_spared_one(cluster, 
     for delay in ("0s", "1h", "0s", "1h", "1h"):
         sender.send(b"", delay=delay)
     client.trim_topic(TOPIC, 3, waiting_jobs="keep")
+    client.seek_group(QUEUE, "earliest")
     client.transfer_leadership()
     gaps = []
     work(client, on_gap=lambda *gap: gaps.append(gap))
