@@ -174,8 +174,8 @@ class Run:
             async with self._lock:
                 try:
                     await self._settle(job, expected)
-                except OutcomeUnknown:
-                    expected.must_run = False
+                except OutcomeUnknown:  # it may wait for a retry
+                    expected.must_run, expected.retry_by_s = False, time.monotonic() + max(DELAYS_S)
 
     async def _settle(self, job, expected):
         fails = not (expected.has_failed or self._punctual_from_s or job.is_lost)
